@@ -4,12 +4,12 @@ Only one worker holds the lease at a time, and only one result is stored. An act
 twice, even concurrently, if a worker dies or is paused for longer than its lease. Protect database
 writes with :meth:`Held.transaction`, and API calls with an idempotency key.
 
-Before a caller runs an action, it *acquires* a record that is named by a scope and a key. Exactly
-one caller gets the record, runs the action under a lease, and *completes* the record with the
-result. Every duplicate gets this result. :meth:`Client.once` does all of this. There are methods
-for the single commands, too. :class:`AsyncClient` is the same for asyncio, and
-:mod:`tenure.powertools` is for AWS Lambda. :mod:`tenure.asgi` and :mod:`tenure.wsgi` give web
-services the header field ``Idempotency-Key``.
+Before a caller runs an action, it *acquires* the lease on a record that is named by a scope and a
+key. That caller runs the action, and *completes* the record with the result. Every duplicate gets
+this result. :meth:`Client.once` does all of this, and the client also has a method for each
+command. Use :class:`AsyncClient` with asyncio, and :mod:`tenure.powertools` with AWS Lambda. The
+middleware in :mod:`tenure.asgi` and :mod:`tenure.wsgi` deduplicates HTTP requests by their
+``Idempotency-Key`` header.
 
 Invariants
 ----------

@@ -1,6 +1,7 @@
-"""The answers of calls: one class for each outcome, with all its fields.
+"""The responses of the cluster: one class for each outcome.
 
-Fields that end in ``_ms`` are in milliseconds: a point in cluster time, or a length of time.
+Fields that end in ``_ms`` are in milliseconds. Timestamps are in cluster time, the leader's clock,
+which stops while the whole cluster is down. Do not compare them with your own clock.
 """
 
 from __future__ import annotations
@@ -15,72 +16,96 @@ _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(","
 
 @dataclass(frozen=True)
 class At:
-    """Where in the log and when a command or a read was decided. ``slot`` is None for a read."""
+    """The position in the Raft log, and the cluster time, at which a request was processed."""
 
     index: int
+    """The index of the log entry that has the command, or that a read has seen."""
     slot: int | None
+    """The position of the command within its log entry, or None for a read."""
     term: int
+    """The Raft term."""
     now_ms: int
+    """The cluster time, in milliseconds."""
     via: str | None = None
-    """Which node knew the answer: ``leader``, ``forwarded`` or ``local``."""
+    """How the request was served: "leader" (directly), "forwarded" (to the leader) or "local" (by a
+    follower, from its own state). None if the response does not say."""
 
 
 @dataclass(frozen=True)
 class Payload:
-    """A stored result. *No payload* (None) differs from an empty one."""
+    """The stored form of an action's result: bytes, a media type and string attributes. A record
+    that was completed without a result has None instead, which differs from an empty payload."""
 
     body: bytes = b""
+    """The bytes of the result, at most 1 MiB."""
     type: str | None = None
+    """The media type of ``body``, such as "application/json"."""
     attributes: Mapping[str, str] = field(default_factory=dict)
+    """Metadata that is stored and replayed with ``body``."""
 
     @classmethod
     def of_text(cls, text: str) -> Payload:
-        """A payload of text, in UTF-8."""
+        """Returns a ``text/plain`` payload with ``text`` encoded as UTF-8."""
         return cls(text.encode(), "text/plain; charset=utf-8")
 
     @classmethod
     def of_json(cls, value: object) -> Payload:
-        """A payload of JSON. Raises TypeError or ValueError if ``value`` is not JSON. NaN and
-        infinities are not."""
+        """Returns an ``application/json`` payload with ``value`` serialized as JSON. Raises
+        TypeError if ``value`` is not serializable, and ValueError for NaN or an infinity."""
         return cls(_ENCODER.encode(value).encode(), "application/json")
 
 
 @dataclass(frozen=True)
 class TookOver:
-    """The previous holder, whose expired lease was stolen."""
+    """The previous holder of a record, whose lease expired or was abandoned before it stored a
+    result. Its action may have had its side effect."""
 
     token: int
+    """The previous holder's fencing token."""
     holder: str
+    """The previous holder's display name."""
     acquired_ms: int
+    """When the previous holder acquired the record, in milliseconds of cluster time."""
 
 
 @dataclass(frozen=True)
 class Acquired:
-    """The caller holds the record and must run the action."""
+    """A successful acquire: the caller holds the lease on the record. Run the action, and then
+    complete or release the record with ``token``."""
 
     token: int
+    """The fencing token, which is larger than that of every earlier holder."""
     lease_until_ms: int
+    """When the lease expires unless it is extended, in milliseconds of cluster time."""
     ttl_until_ms: int
+    """When the record's TTL expires, in milliseconds of cluster time."""
     resumed: bool
-    """Whether this attempt already held the record."""
+    """Whether an earlier request with the same attempt ID had already acquired this lease. If so,
+    the action may have started before."""
     took_over: TookOver | None
+    """The previous holder, if this acquire took over its expired or abandoned lease."""
     at: At
     attempt: str
+    """The attempt ID. Acquiring again with this ID returns the same lease."""
     sent_at: float = field(default=0.0, compare=False)
-    """:func:`tenure.clock.now` before the send that was answered. The lease began after that."""
+    """When the request was sent, in seconds on the local clock :func:`tenure.clock.now`. The lease
+    began no earlier than that."""
 
 
 @dataclass(frozen=True)
 class SlotAcquired(Acquired):
-    """The caller holds one slot of a semaphore. ``key`` names the record of that slot."""
+    """A successful acquire of a semaphore: the caller holds the lease on one of its slots."""
 
     slot: int = 0
+    """The number of the slot, from 0 to the semaphore's limit minus 1."""
     key: str = ""
+    """The key of the slot's own record. Use this key to extend or release the slot."""
 
 
 @dataclass(frozen=True)
 class Holder:
-    """The current holder of a lock. ``holder`` is the name that it gave, such as its address."""
+    """The current holder of a lock: its fencing ``token``, and the display name that it gave as
+    ``holder``, such as its address."""
 
     token: int
     holder: str | None
@@ -88,70 +113,92 @@ class Holder:
 
 @dataclass(frozen=True)
 class Replay:
-    """The action ran before. This is its result."""
+    """The stored result of an action that has already completed. The caller has no lease, and must
+    not run the action again."""
 
     token: int
+    """The fencing token of the holder that completed the record."""
     payload: Payload | None
+    """The stored result, or None if the record was completed without one."""
     completed_ms: int
+    """When the record was completed, in milliseconds of cluster time."""
     expires_ms: int
+    """When the record expires, in milliseconds of cluster time. The action can run again after
+    that."""
     at: At
 
 
 @dataclass(frozen=True)
 class InProgress:
-    """Another attempt holds the record."""
+    """The response to an acquire if another caller holds the record and has not stored a result
+    yet. The caller has no lease: retry later."""
 
     retry_after_ms: int
-    """What is left of the holder's lease."""
+    """The milliseconds left on the holder's lease, which the holder may still extend."""
     holder: str
+    """The holder's display name."""
     token: int
+    """The holder's fencing token. Do not use it to complete or release the record."""
     fingerprint_differs: bool
-    """Whether both requests have fingerprints, and these differ."""
+    """Whether the holder's request and this request both have a fingerprint, and the two differ. If
+    so, the key is being reused for a different request."""
     at: At
     expired: bool = False
-    """Whether the lease has run out in a manual scope. Then only an operator can free it."""
+    """Whether the holder's lease has expired in a manual scope, which forbids takeovers. Retries
+    then fail until an operator resolves the record."""
 
 
 @dataclass(frozen=True)
 class Completed:
-    """The record is COMPLETE."""
+    """The response to a successful complete: the result is stored durably, and duplicates get
+    it."""
 
     token: int
+    """The fencing token that completed the record."""
     completed_ms: int
+    """When the record was completed, in milliseconds of cluster time."""
     expires_ms: int
+    """When the record and its result expire, in milliseconds of cluster time."""
     already_complete: bool
-    """Whether the same token had completed the record before. The first payload and times stay."""
+    """Whether this token had already completed the record. If so, the first payload and timestamps
+    are unchanged."""
     at: At
 
 
 @dataclass(frozen=True)
 class Released:
-    """The record was released and is deleted."""
+    """The response to a successful release: the record is deleted, so the next caller runs the
+    action as if it were the first."""
 
     at: At
 
 
 @dataclass(frozen=True)
 class Abandoned:
-    """The lease has ended. The record stays, as if its holder had died."""
+    """The response to a successful abandon: the lease has ended, but the record remains, as if its
+    holder had crashed. The next holder sees ``may_have_run``."""
 
     at: At
 
 
 @dataclass(frozen=True)
 class Extended:
-    """The lease is extended. It is never shortened."""
+    """The response to a successful extend (a heartbeat): the caller still holds the lease."""
 
     token: int
     lease_until_ms: int
+    """When the lease now expires, in milliseconds of cluster time. An extend never shortens a
+    lease."""
     at: At
     sent_at: float = field(default=0.0, compare=False)
-    """:func:`tenure.clock.now` before the heartbeat was sent. The extension began after that."""
+    """When the request was sent, in seconds on the local clock :func:`tenure.clock.now`. The
+    extension began no earlier than that."""
 
 
 @dataclass(frozen=True)
 class Purged:
-    """A purge has run. ``more`` is true if there are further purgeable records."""
+    """The response to a purge: ``deleted`` is the number of expired records that it deleted, and
+    ``more`` is true if expired records remain."""
 
     deleted: int
     more: bool
@@ -160,21 +207,24 @@ class Purged:
 
 @dataclass(frozen=True)
 class Absent:
-    """There is no such record."""
+    """The response to ``get`` or ``wait`` if the scope and key have no record: it was never
+    acquired, or it was released, was erased or has expired."""
 
     at: At
 
 
 @dataclass(frozen=True)
 class LeaseExpired:
-    """The record is IN_PROGRESS, and its holder's lease has run out."""
+    """The response to ``wait`` if the holder's lease has expired without a result. The next acquire
+    takes the record over, except in a manual scope, where an operator must resolve it."""
 
     at: At
 
 
 @dataclass(frozen=True)
 class TimedOut:
-    """The record is still IN_PROGRESS at the end of the wait."""
+    """The response to ``wait`` if the time is up and the record is still in progress.
+    ``retry_after_ms`` is the number of milliseconds left on the holder's lease."""
 
     retry_after_ms: int
     at: At
@@ -182,34 +232,47 @@ class TimedOut:
 
 @dataclass(frozen=True)
 class RecordInProgress:
-    """A record that is held."""
+    """A record that was acquired and has no result yet, as ``get`` or ``list`` returns it. Its
+    lease may have expired. The timestamps are in milliseconds of cluster time."""
 
     token: int
+    """The holder's fencing token."""
     holder: str
+    """The holder's display name."""
     acquired_ms: int
     lease_until_ms: int
     lease_left_ms: int
+    """The milliseconds left on the lease."""
     ttl_until_ms: int
+    """When the record's TTL expires, in milliseconds of cluster time."""
     fingerprint: str | None
+    """The hash of the request that the holder gave, if any."""
     at: At
 
 
 @dataclass(frozen=True)
 class RecordComplete:
-    """A record with its result."""
+    """A record whose action has completed, as ``get`` or ``list`` returns it. The timestamps are in
+    milliseconds of cluster time."""
 
     token: int
+    """The fencing token of the holder that completed the record."""
     holder: str
+    """The display name of the holder that completed the record."""
     completed_ms: int
     expires_ms: int
     payload: Payload | None
+    """The stored result. None if the record was completed without one, and always None from
+    ``list``."""
     fingerprint: str | None
+    """The hash of the request that the holder gave, if any."""
     at: At
 
 
 @dataclass(frozen=True)
 class Listed:
-    """A record of a listing. A listing has no payloads, so ``payload`` is always None."""
+    """One record from ``Client.list``, with its scope and key. A listing omits results, so the
+    ``payload`` of a complete record is None: read it with ``get``."""
 
     scope: str
     key: str
@@ -218,41 +281,54 @@ class Listed:
 
 @dataclass(frozen=True)
 class Erased:
-    """An erase has come to its end."""
+    """The response to a finished erase, which deletes records before their TTL expires."""
 
     deleted: int
-    """How many records it deleted. If an answer was lost on the way, there may have been more."""
+    """The number of records deleted. It may be too low if a response was lost and the request was
+    retried."""
     kept: int
-    """How many records it left because they are IN_PROGRESS."""
+    """The number of matching records that were not deleted because they are in progress."""
     through_index: int
-    """A member that has applied this log index has erased them all."""
+    """The Raft log index of the erase. A node that has applied this index has deleted all the
+    records."""
     pending: tuple[int, ...]
-    """The members that have not applied it yet."""
+    """The IDs of the nodes that have not applied the erase yet, or are unreachable."""
     at: At
 
 
 @dataclass(frozen=True)
 class Member:
-    """A member of the cluster. ``role`` is "leader", "voter" or "learner"."""
+    """A node of the cluster, as :class:`ClusterStatus` lists it."""
 
     id: int
     http: str
+    """The node's HTTP address, as ``host:port``."""
     rpc: str
+    """The node's RPC address, as ``host:port``."""
     role: str
+    """One of "leader", "voter" and "learner". A learner replicates the log, but does not vote."""
     matched_index: int | None
+    """The last Raft log index that the node is known to have. None unless the leader has
+    responded."""
     silent_ms: int | None
-    """How long the answering node has heard nothing of it. None if it cannot know."""
+    """The milliseconds since the responding node last heard from this node, or None if unknown."""
 
 
 @dataclass(frozen=True)
 class ClusterStatus:
-    """The cluster, as the node ``id`` sees it. ``leader`` is the id of a member."""
+    """The members, the leader and the Raft log positions of the cluster, as one node sees them.
+    That node's view may be out of date."""
 
     cluster_id: str
     incarnation: str | None
+    """An ID that distinguishes clusters with the same ``cluster_id``, such as a cluster and its
+    restored backup. None until the node knows it."""
     id: int
+    """The ID of the responding node."""
     role: str
+    """The Raft role of the responding node."""
     leader: int | None
+    """The node ID of the leader, or None if the responding node knows of no leader."""
     term: int
     members: tuple[Member, ...]
     last_index: int
@@ -260,11 +336,17 @@ class ClusterStatus:
     applied_index: int
     snapshot_index: int | None
     clock_ms: int
+    """The cluster time, in milliseconds."""
 
 
 AcquireOutcome = Union[Acquired, Replay, InProgress]
+"""What ``acquire`` returns: a lease, the stored result of an earlier run, or the caller that holds
+the lease."""
 Acquisition = AcquireOutcome
-"""Deprecated: use ``AcquireOutcome``."""
+"""Deprecated alias of ``AcquireOutcome``, the return type of ``acquire``."""
 Record = Union[RecordInProgress, RecordComplete, Absent]
+"""What ``get`` returns: a record that is in progress or complete, or ``Absent``."""
 Waited = Union[Replay, Absent, LeaseExpired, TimedOut]
+"""What ``wait`` returns: the stored result, or the reason why the wait ended without one."""
 Answer = Union[Acquired, Replay, InProgress, Completed, Released, Abandoned, Extended]
+"""The response to one command of a ``batch``."""

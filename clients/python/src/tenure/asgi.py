@@ -31,7 +31,8 @@ from tenure.tasks.lease import AsyncLease
 __all__ = ["Fallback", "Idempotency", "Options", "Reply"]
 
 Scope = MutableMapping[str, Any]
-"""What ASGI calls a scope: the head of a request. It is not the scope of a record."""
+"""The ASGI connection scope: a request's method, path and headers. It is unrelated to a Tenure
+scope."""
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
@@ -42,17 +43,20 @@ _UNSEEN = ("http.response.pathsend", "http.response.zerocopysend", "http.respons
 
 
 class Idempotency:
-    """ASGI middleware that deduplicates requests by their ``Idempotency-Key`` header. A retry gets
-    the stored response, and ``app`` does not run. ``service`` becomes part of the records' scopes.
+    """ASGI middleware that deduplicates POST and PATCH requests by their ``Idempotency-Key``
+    header. The first request runs ``app``, and its response is stored. A retry gets the stored
+    response without running ``app``, or 409 while the first request is still running.
 
-    ``principal`` gives the sender of a request, or None. It must authenticate the request, or use
-    what an outer middleware has left in it: a replay never reaches ``app``.
+    ``service`` is a name that separates this application's keys from those of others. ``principal``
+    returns the ID of the user who sent a request, or None, which by default gets 403. Each user has
+    their own keys. The function must authenticate the request, or read what an outer middleware has
+    set, because a replay never reaches ``app``.
 
-    With ``receipt``, the handler runs in a SQL transaction, which it finds in
-    ``request.state.transaction``, and its response commits in it as the receipt. ``receipt`` is a
-    SQLAlchemy engine or session factory, blocking or not, an asyncpg Pool, an AsyncAdapter, or a
-    function that returns an ``async with`` block of a connection. ``receipt_schema`` is the schema
-    of the table of receipts.
+    With ``receipt``, the handler runs in a SQL transaction, ``request.state.transaction``, that
+    also stores the response, so its writes commit exactly once. ``receipt`` is a SQLAlchemy engine
+    or session factory (synchronous or asynchronous), an asyncpg Pool, an AsyncAdapter, or a
+    function that returns an async context manager for a connection. ``receipt_schema`` is the
+    database schema of the table ``tenure_receipts``.
     """
 
     def __init__(
@@ -102,8 +106,10 @@ class Idempotency:
             await _attend(self._background.start(self._serve(scope, principal, receive, send)))
 
     async def drain(self) -> None:
-        """Waits until the running handlers have ended and are recorded, and refuses new requests
-        meanwhile. The end of the application's lifespan does this by itself."""
+        """Shuts down gracefully: waits until the running handlers have finished and their responses
+        are stored, and then closes the client. Meanwhile, new requests that would be deduplicated
+        get 503. The ASGI lifespan shutdown does this automatically, so call it only if your
+        application has no lifespan, as in Django."""
         with self._gate.draining():
             await self._background.ended()
             await self._client.aclose()

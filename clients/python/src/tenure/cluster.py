@@ -32,17 +32,17 @@ Happened = Literal["ran", "replayed", "took_over", "lost", "waited"]
 
 @dataclass(frozen=True)
 class Event:
-    """Something that a service may want to count.
+    """A notification for a client's ``observer`` callback, for use in metrics.
 
-    ``what`` has happened to a record of ``scope``:
+    ``what`` says what happened to a record in ``scope``:
 
-    - "ran": an action has run, and its result is recorded.
-    - "replayed": a call got the result of an earlier run.
-    - "took_over": a caller took over from a holder whose lease had expired.
-    - "lost": a holder has lost its record before it had recorded a result. This is reported at the
-      end of its block.
-    - "waited": a call that was allowed to wait has its answer, after ``seconds``. Without another
-      holder, this is the time of one round trip.
+    - "ran": an action ran, and its result is stored.
+    - "replayed": a duplicate got the stored result of an earlier run.
+    - "took_over": a call took over a lease that had expired or was abandoned.
+    - "lost": a holder lost its lease before it stored a result. This is reported when its action or
+      ``with`` block ends.
+    - "waited": a call with a ``wait`` has finished acquiring, which took ``seconds``. Without
+      contention, that is one round trip.
     """
 
     what: Happened

@@ -19,7 +19,8 @@ from tenure.shape import restore, shape_of, to_json
 __all__ = ["NO_RESULT", "Codec", "Json", "decode", "encode", "fingerprint", "is_mark", "mark"]
 
 NO_RESULT = "application/vnd.tenure.no-result"
-"""The type of the mark: a payload which means that the action ran, but its result was not kept."""
+"""The media type of the placeholder payload that is stored when an action has run, but its result
+is too large or cannot be encoded."""
 UNWRITTEN = "tenure-unwritten"
 """The attribute of the mark that says why."""
 SHAPE = "python-shape"
@@ -29,16 +30,21 @@ BY_NAME = "python-by-name"
 
 
 class Codec(Protocol):
-    """Turns results into payloads and back. A decoded value should equal the encoded one.
+    """Serializes the results of actions for storage, and deserializes them for duplicates.
+    Implement this protocol, and pass it as ``codec``, to use a format other than JSON.
 
-    The client checks only that the result of a custom codec can be decoded.
+    A decoded value should equal the original. For a custom codec, the client checks only that an
+    encoded result can be decoded.
     """
 
     def encode(self, value: Any) -> Payload | None:
-        """May raise any exception if the value cannot be encoded."""
+        """Serializes an action's result. Return None to store no payload. Raise any exception if
+        ``value`` cannot be encoded: ``once`` then raises :class:`ResultNotSerializable`."""
 
     def decode(self, payload: Payload | None) -> Any:
-        """May raise any exception if ``payload`` does not come from this codec."""
+        """Deserializes a stored result for a duplicate call. ``payload`` is None if the record has
+        no payload. Raise any exception if the payload cannot be decoded: ``once`` then raises
+        :class:`NoResult`."""
 
 
 class ReadBackError(TypeError, ValueError):
@@ -61,15 +67,15 @@ _READ_BACK = {
 
 
 class Json:
-    """Stores results as JSON.
+    """The default codec, which stores results as JSON. ``returns`` is the type of the results.
 
-    Without a type, it takes None, bools, numbers, strings, decimals, dates, times, durations, UUIDs
-    and bytes, and lists, tuples and dicts of these. With the type as ``returns``, it also takes
-    dataclasses, classes of attrs, pydantic and protobuf, named tuples, enums, sets, paths and IP
-    addresses. A record that was completed without a payload reads as None.
+    Without ``returns``, it supports None, bools, numbers, strings, decimals, dates, times,
+    timedeltas, UUIDs and bytes, and lists, tuples and dicts of these. With ``returns``, it also
+    supports dataclasses, attrs classes, pydantic models, protobuf messages, named tuples, enums,
+    sets, paths and IP addresses.
 
-    A ``ZoneInfo`` time zone is replayed as a fixed offset. A field that a class leaves out on
-    purpose is replayed as its default: for example, pydantic's ``exclude=True`` and private
+    A ``ZoneInfo`` time zone is decoded as a fixed offset. A field that its class excludes on
+    purpose is decoded as its default: for example, pydantic's ``exclude=True`` and private
     attributes, or a dataclass field with ``init=False, compare=False``.
     """
 
@@ -79,7 +85,8 @@ class Json:
         self._returns = returns
 
     def encode(self, value: Any) -> Payload | None:
-        """Raises an exception if ``value`` would not come back as it is."""
+        """Serializes ``value`` as a JSON payload. Raises an exception if its type is not supported,
+        or if decoding the payload would not return an equal value."""
         if self._returns is Any:
             if value is None:
                 return Payload(b"null", "application/json")
@@ -119,7 +126,9 @@ class Json:
         raise ReadBackError("converted" if has_data else "lossy", payload)
 
     def decode(self, payload: Payload | None) -> Any:
-        """Raises an exception if the payload is not JSON, or not of the type."""
+        """Deserializes a JSON payload, as the type ``returns`` if the codec has one. Returns None
+        if ``payload`` is None. Raises an exception if the payload is not JSON, or does not fit that
+        type."""
         if payload is None or (payload.body == b"null" and self._returns is Any):
             return None
         data = _DECODER.decode(payload.body.decode(json.detect_encoding(payload.body)))
@@ -189,7 +198,9 @@ def annotated(action: Callable[..., Any], *, for_each: bool = False) -> Json | N
 
 
 def mark(error: BaseException) -> Payload:
-    """The payload for a result that is not kept. The error's text may have a user's data."""
+    """Returns the placeholder payload that is stored instead of a result which is too large or
+    cannot be encoded. Duplicates that find it raise :class:`ResultNotKept`. The placeholder names
+    the kind of ``error``, but omits a codec's message, which may contain user data."""
     name = type(error).__name__
     reason = f"the result could not be encoded: {name}"
     if isinstance(error, PayloadTooLarge):
@@ -200,12 +211,15 @@ def mark(error: BaseException) -> Payload:
 
 
 def is_mark(payload: Payload | None) -> bool:
-    """Whether a payload says that a result was not kept."""
+    """Returns whether ``payload`` is the placeholder that is stored instead of a result which was
+    too large or could not be encoded."""
     return payload is not None and (payload.type == NO_RESULT or UNWRITTEN in payload.attributes)
 
 
 def encode(codec: Codec, value: object) -> Payload | None:
-    """Encodes a result. Raises the codec's exception, or :class:`ReadBackError`."""
+    """Serializes an action's result with ``codec``, and checks that the payload can be decoded
+    again. Raises the codec's exception if encoding fails, and :class:`ReadBackError` if the check
+    fails."""
     payload = codec.encode(value)
     # Json checks by itself. Another codec may leave data out on purpose, so nothing is compared.
     if payload is not None and type(codec) is not Json and not is_mark(payload):
@@ -214,7 +228,9 @@ def encode(codec: Codec, value: object) -> Payload | None:
 
 
 def decode(codec: Codec, payload: Payload | None) -> Any:
-    """Decodes the result in a payload. Raises :class:`NoResult` if there is none."""
+    """Deserializes a stored result with ``codec``. Raises :class:`ResultNotKept` if the result was
+    never stored, and :class:`NoResult` if the codec fails. If ``payload`` is None and the codec
+    cannot decode that, returns None."""
     if payload is not None and is_mark(payload):
         reason = payload.attributes.get(UNWRITTEN, "it could not be serialized")
         raise ResultNotKept(f"its result was not kept: {reason}", payload)

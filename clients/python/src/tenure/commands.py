@@ -1,7 +1,4 @@
-"""Commands as values, for :meth:`tenure.Client.batch`. Durations are seconds or timedeltas.
-
-If a command has no lease or ttl, the cluster uses its defaults: a lease of 30 s, and a ttl of 24 h.
-"""
+"""Commands as values, for :meth:`tenure.Client.batch`. Durations are seconds or timedeltas."""
 
 from __future__ import annotations
 
@@ -18,11 +15,15 @@ from tenure.answers import Payload
 from tenure.errors import InvalidArgument
 
 Duration = Union[float, timedelta]
+"""A length of time: a number of seconds, or a timedelta."""
 Key = Union[str, int, uuid.UUID]
+"""The identifier that all duplicates of an action share. It is stored as a string of 1 to 255
+characters, so ``1`` and ``"1"`` are the same key."""
 
 
 def key_text(key: Key) -> str:
-    """The key of a record: a text as it is, an integer in decimal, a UUID in lower case."""
+    """Converts a key to its stored string: an integer to decimal, and a UUID to lower case with
+    hyphens. Raises :class:`InvalidArgument` for any type other than these and ``str``."""
     if isinstance(key, str):
         return key
     if isinstance(key, uuid.UUID):
@@ -55,7 +56,9 @@ def milliseconds(duration: Duration, name: str) -> int:
 
 
 def new_attempt() -> str:
-    """Makes an attempt: a random UUID. Use one for each logical call, with all its retries."""
+    """Returns a new attempt ID, which is a random UUID. Pass the same ID as ``attempt`` on every
+    retry of one acquire, so that a retry gets the same lease back instead of finding it in
+    progress."""
     # Several times faster than the module uuid.
     r = os.urandom(16).hex()
     return f"{r[:8]}-{r[8:12]}-4{r[13:16]}-a{r[17:20]}-{r[20:]}"
@@ -63,19 +66,30 @@ def new_attempt() -> str:
 
 @dataclass(frozen=True)
 class Acquire:
-    """Acquires a record. The command has its own attempt, so it is safe to send it again."""
+    """A command for ``Client.batch`` that requests the lease on a record. Its response is
+    :class:`Acquired`, :class:`Replay` or :class:`InProgress`. Sending the same object again is
+    safe, because it keeps its attempt ID."""
 
     scope: str
     key: Key
     lease: Duration | None = None
+    """How long the lease lasts unless it is extended, in seconds. The default is 30."""
     ttl: Duration | None = None
+    """How long the record is stored, in seconds. The default is 24 hours."""
     holder: str | None = None
+    """The display name that other callers see. The default is the client's ``holder``."""
     fingerprint: str | None = None
+    """A hash of the request, as 16 to 128 hex digits, which detects a key that is reused for a
+    different request."""
     not_after_ms: int | None = None
+    """A deadline in milliseconds of cluster time. After it, the command fails with
+    :class:`TooLate`."""
     attempt: str = field(default_factory=new_attempt)
+    """The attempt ID, random by default. An acquire with the holder's ID gets the same lease
+    back."""
 
     def body(self) -> dict[str, Any]:
-        """The body of the command in the HTTP API."""
+        """Returns the JSON body of this command for ``POST /v1/acquire``, as a dict."""
         body: dict[str, Any] = {"scope": self.scope, "key": key_text(self.key)}
         if self.attempt is not None:
             body["attempt"] = self.attempt
@@ -105,17 +119,21 @@ class AcquireLock(Acquire):
 
 @dataclass(frozen=True)
 class Complete:
-    """Completes a record with the result of its action."""
+    """A command for ``Client.batch`` that stores ``payload`` as the result of a record's action,
+    and ends the lease. It fails with :class:`LeaseLost` if ``token`` no longer holds the record."""
 
     scope: str
     key: Key
     token: int
     payload: Payload | None = None
     ttl: Duration | None = None
+    """How long the result is stored, in seconds from now. The default is the TTL of the acquire."""
     not_after_ms: int | None = None
+    """A deadline in milliseconds of cluster time. After it, the command fails with
+    :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:
-        """The body of the command in the HTTP API."""
+        """Returns the JSON body of this command for ``POST /v1/complete``, as a dict."""
         body: dict[str, Any] = {"scope": self.scope, "key": key_text(self.key), "token": self.token}
         if self.ttl is not None:
             body["ttl_ms"] = milliseconds(self.ttl, "ttl")
@@ -131,15 +149,19 @@ class Complete:
 
 @dataclass(frozen=True)
 class Release:
-    """Releases a record without a result."""
+    """A command for ``Client.batch`` that deletes a record without storing a result, so that the
+    next caller runs the action as if it were the first. It fails with :class:`LeaseLost` if
+    ``token`` no longer holds the record."""
 
     scope: str
     key: Key
     token: int
     not_after_ms: int | None = None
+    """A deadline in milliseconds of cluster time. After it, the command fails with
+    :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:
-        """The body of the command in the HTTP API."""
+        """Returns the JSON body of this command for ``POST /v1/release``, as a dict."""
         return _given(
             scope=self.scope,
             key=key_text(self.key),
@@ -150,30 +172,37 @@ class Release:
 
 @dataclass(frozen=True)
 class Abandon:
-    """Ends a lease at once. The record stays, so the next holder sees ``took_over``."""
+    """A command for ``Client.batch`` that ends a lease at once but leaves the record, so that the
+    next holder sees in ``took_over`` that the action may have run. It fails with :class:`LeaseLost`
+    if ``token`` no longer holds the record."""
 
     scope: str
     key: Key
     token: int
     not_after_ms: int | None = None
+    """A deadline in milliseconds of cluster time. After it, the command fails with
+    :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:
-        """The body of the command in the HTTP API."""
+        """Returns the JSON body of this command for ``POST /v1/abandon``, as a dict."""
         return Release(self.scope, self.key, self.token, self.not_after_ms).body()
 
 
 @dataclass(frozen=True)
 class Extend:
-    """Extends a lease. This is the holder's heartbeat."""
+    """A command for ``Client.batch`` that extends a lease to at least ``lease`` seconds from now: a
+    heartbeat. It fails with :class:`LeaseLost` if ``token`` no longer holds the record."""
 
     scope: str
     key: Key
     token: int
     lease: Duration
     not_after_ms: int | None = None
+    """A deadline in milliseconds of cluster time. After it, the command fails with
+    :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:
-        """The body of the command in the HTTP API."""
+        """Returns the JSON body of this command for ``POST /v1/extend``, as a dict."""
         return _given(
             scope=self.scope,
             key=key_text(self.key),
@@ -184,6 +213,7 @@ class Extend:
 
 
 Command = Union[Acquire, Complete, Release, Abandon, Extend]
+"""Any command that ``Client.batch`` accepts."""
 
 
 def _given(**members: Any) -> dict[str, Any]:

@@ -16,8 +16,9 @@ NEVER_MS = 2**53 - 1
 """The ``ttl_until_ms`` of a grant in a manual scope."""
 
 Ending = Literal["release", "abandon", "keep"]
-"""*Release* deletes the record. *Abandon* ends the lease, and leaves the record as a sign that the
-action may have run. *Keep* sends nothing, so that the lease runs out."""
+"""How a lease ends without a result. "release" deletes the record, so the next caller runs the
+action as if it were the first. "abandon" ends the lease at once, and the next holder sees
+``may_have_run``. "keep" lets the lease expire, and then the next holder sees ``may_have_run``."""
 
 
 class Cause(enum.Enum):

@@ -14,10 +14,12 @@ if TYPE_CHECKING:
 
 
 class TenureError(Exception):
-    """The base class of all errors of this package."""
+    """The base class of the errors that this package raises. Check ``can_commit`` to learn whether
+    the failed command may still have changed a record."""
 
     can_commit: bool = False
-    """Whether the write may have committed, or may still commit."""
+    """True if the failed command may have committed, or may still commit. False if it was refused
+    and changed nothing."""
 
     _throttled: str | None = None
     """Why a node has throttled this caller: "rate_limit" or "unauthenticated"."""
@@ -35,7 +37,8 @@ def _restore(kind: type[TenureError], args: tuple[Any, ...], state: dict[str, An
 
 
 class InvalidArgument(TenureError, ValueError):
-    """A value is not valid in a request. ``field`` is its name, if it has one."""
+    """An argument is invalid, so the call was refused and a retry will not help. ``field`` is the
+    name of the argument, if known, and ``detail`` says what is wrong."""
 
     def __init__(self, detail: str, field: str | None = None) -> None:
         super().__init__(detail if field is None or field in detail else f"{field}: {detail}")
@@ -44,16 +47,18 @@ class InvalidArgument(TenureError, ValueError):
 
 
 class Forbidden(TenureError):
-    """The node does not accept the name in the endpoint. Use its IP address, or configure the name
-    on the node."""
+    """The node refused the request because it does not accept the host name in the client's
+    endpoint. Use the node's IP address, or configure that name on the node."""
 
 
 class Unauthenticated(TenureError):
-    """The cluster needs a credential, and does not know the given one, or it has expired."""
+    """The request was refused because the cluster requires a credential, and the client's
+    credential is missing, unknown or expired."""
 
 
 class PermissionDenied(TenureError):
-    """The credential is not allowed to do this. ``verb`` is what it lacks, such as "run"."""
+    """The request was refused because the client's credential lacks a permission. ``verb`` names
+    the missing permission, such as "run", if the node reported it."""
 
     def __init__(self, detail: str, verb: str | None) -> None:
         super().__init__(detail)
@@ -61,7 +66,8 @@ class PermissionDenied(TenureError):
 
 
 class Refused(TenureError):
-    """A node refused the request for a reason that this version of the package does not know."""
+    """A node refused the request with an error that has no exception class of its own, and nothing
+    changed. ``code`` is the error code of the HTTP API, such as "quota_exceeded"."""
 
     def __init__(self, detail: str, code: str) -> None:
         super().__init__(f"{code}: {detail}")
@@ -70,12 +76,14 @@ class Refused(TenureError):
 
 
 class StorageFull(TenureError):
-    """The disk is almost full. Only reads, release and purge still work."""
+    """The request was refused because the cluster's disks are almost full. Acquires, heartbeats and
+    completes fail until space is freed. Reads, releases and purges still work."""
 
 
 class PayloadTooLarge(TenureError):
-    """The payload is over the limit (1 MiB). The lease is still held: complete with a smaller
-    payload."""
+    """The request was refused because its payload of ``size`` bytes exceeds ``limit`` (1 MiB for a
+    result). After a refused complete, the caller still holds the lease, and can complete with a
+    smaller payload."""
 
     def __init__(self, limit: int, size: int) -> None:
         super().__init__(f"the payload has {size} bytes, the limit is {limit}")
@@ -84,7 +92,8 @@ class PayloadTooLarge(TenureError):
 
 
 class TooLargeForGateway(PayloadTooLarge):
-    """A gateway has answered 413. It does not name its limit, so ``limit`` is an upper bound."""
+    """A gateway in front of the cluster refused a request of ``size`` bytes with HTTP 413. The
+    gateway does not report its limit, so ``limit`` is only an upper bound."""
 
     def __init__(self, size: int) -> None:
         super().__init__(max(0, size - 1), size)
@@ -92,7 +101,9 @@ class TooLargeForGateway(PayloadTooLarge):
 
 
 class FingerprintMismatch(TenureError):
-    """The key was used before for another request, with another fingerprint."""
+    """The key was already used for a different request, so the action did not run and no result is
+    returned. ``stored`` is the fingerprint (request hash) of the earlier request, and ``received``
+    is that of this request."""
 
     def __init__(self, stored: str, received: str) -> None:
         super().__init__(f"the record's fingerprint is {stored}, the request's is {received}")
@@ -101,16 +112,24 @@ class FingerprintMismatch(TenureError):
 
 
 class TooLate(TenureError):
-    """The command's ``not_after_ms`` had passed when it was decided."""
+    """The command was refused, and changed nothing, because the cluster processed it after its
+    deadline ``not_after_ms``."""
 
 
 class LeaseLost(TenureError):
-    """The token no longer holds the record: ``reason`` is "absent", "stolen" or "completed".
+    """The caller no longer holds its lease or lock, so it must stop the work that the lease
+    protects.
 
-    A :class:`Lease` also uses other reasons. "expired" means that no heartbeat was answered in
-    time, so another caller may steal the record. "completed", "released" and "abandoned" are used
-    as soon as the holder itself ends the lease. ``current_token`` is the token that stole or
-    completed the record.
+    ``reason`` is one of:
+
+    - "stolen": another caller has taken over the record.
+    - "absent": the record was deleted.
+    - "completed": the record has a result, or this holder has begun to store one.
+    - "expired": no heartbeat succeeded in time, or ``max_hold`` has passed, so another caller may
+      take over.
+    - "released" or "abandoned": this holder has ended the lease itself.
+
+    ``current_token`` is the fencing token that took over or completed the record, if known.
     """
 
     def __init__(self, reason: str, current_token: int | None = None) -> None:
@@ -120,15 +139,17 @@ class LeaseLost(TenureError):
 
 
 class Unavailable(TenureError):
-    """No node accepted the request before the deadline, and nothing was proposed."""
+    """No node accepted the request before the call's timeout, or the client is shutting down. The
+    command changed nothing and cannot commit later, so it is safe to retry."""
 
 
 class OutcomeUnknown(TenureError):
-    """The command may have committed, or may still commit.
+    """The client does not know whether the command committed, for example because the response was
+    lost. The command may still commit later.
 
-    It is safe to send the command again with the same ``attempt`` (for an acquire) or token (for
-    other commands). ``seen`` is the error or answer of a later send. It does not tell whether the
-    earlier send committed.
+    It is safe to retry an acquire with this error's ``attempt`` ID, and a complete, release,
+    abandon or extend with the same token. ``seen`` is the error or response of the client's last
+    retry, if any. It does not show whether an earlier request committed.
     """
 
     can_commit = True
@@ -143,10 +164,13 @@ class OutcomeUnknown(TenureError):
 
 
 class AlreadyInProgress(TenureError):
-    """Another attempt still holds the record after the wait. The action did not run here.
+    """Another caller holds the lease or lock, and did not finish within this call's wait. This call
+    has not run its action: retry later.
 
-    With ``expired``, its lease has run out in a manual scope, and no retry helps until an operator
-    has acted.
+    ``holder`` is that caller's display name, and ``retry_after_ms`` is the number of milliseconds
+    left on its lease. ``fingerprint_differs`` means that it uses the key for a different request.
+    ``expired`` means that its lease has expired in a manual scope, which forbids takeovers: retries
+    then fail until an operator resolves the record.
     """
 
     def __init__(
@@ -174,7 +198,8 @@ class AlreadyInProgress(TenureError):
 
 
 class AlreadyComplete(TenureError):
-    """The record is already COMPLETE, so there is no lease for it. ``replay`` has its result."""
+    """No lease was granted, because the action for this key has already completed.
+    ``replay.payload`` is the stored result."""
 
     def __init__(self, replay: Replay) -> None:
         super().__init__("the record is complete")
@@ -182,10 +207,12 @@ class AlreadyComplete(TenureError):
 
 
 class Unsure(Exception):
-    """Raise this in an action that may have had its effect, for example after a timeout.
+    """Raise this exception from an action that failed but may have had its side effect, for example
+    after a timeout.
 
-    The record is not released then. Its lease runs out, and the next holder sees ``took_over``, so
-    that it can look before it acts. Any other error ends the lease at once.
+    The client then lets the lease expire, and the next holder sees ``may_have_run``, so it can
+    check before it repeats the side effect. After an ordinary exception, the client by default
+    deletes the record, and the next caller runs the action as if it were the first::
 
         try:
             return provider.charge(order, timeout=5)
@@ -195,16 +222,18 @@ class Unsure(Exception):
 
 
 class ReceiptError(TenureError):
-    """A receipt cannot be written or trusted: its table is missing, the result cannot be stored, it
-    is unfinished, or its transaction has not committed."""
+    """A receipt, the row that stores an action's result in your SQL database, cannot be written or
+    trusted. For example, the table ``tenure_receipts`` is missing, the result cannot be encoded, or
+    the receipt's transaction has not committed."""
 
 
 class NotRecorded(TenureError):
-    """The action ran and returned ``value``, but the result is not recorded.
+    """The action ran and returned ``value``, but the cluster has not confirmed that the result is
+    stored. Do not run the action again: use ``value``.
 
-    ``__cause__`` is the reason why the complete failed. If another try can help, the client goes on
-    with tries and heartbeats in the background, for ``record_within``. Closing the client, and the
-    end of the process, wait for that.
+    ``__cause__`` is the reason, and ``token`` is the lease's fencing token. If a retry can help,
+    the client keeps the lease and retries in the background for up to ``record_within`` (5 minutes
+    by default). Closing the client and exiting the process both wait for those retries.
     """
 
     def __init__(self, detail: str, *, value: object, token: int, can_commit: bool) -> None:
@@ -215,11 +244,13 @@ class NotRecorded(TenureError):
 
 
 class ResultTooLarge(NotRecorded):
-    """The result is over the payload limit. The client holds the record for one more lease, or
-    until it is closed. In this time, ``client.complete(scope, key, token, less)`` stores a smaller
-    result. After it, the record is completed with a mark, and duplicates get :class:`NoResult`.
+    """The action ran and returned ``value``, but the encoded result has ``size`` bytes, which
+    exceeds ``limit``, so it was not stored.
 
-    ``once(..., shrink=...)`` makes the smaller result automatically.
+    For one more lease period, or until the client is closed, ``client.complete(scope, key, token,
+    smaller)`` can store a smaller result. Otherwise the record is completed without its result: the
+    action does not run again, and duplicates raise :class:`ResultNotKept`. To make the smaller
+    result automatically, pass ``shrink`` to ``once``.
     """
 
     def __init__(
@@ -232,10 +263,11 @@ class ResultTooLarge(NotRecorded):
 
 
 class ResultNotSerializable(NotRecorded):
-    """The codec cannot encode ``value``. ``__cause__`` is the codec's exception.
+    """The action ran and returned ``value``, but the codec cannot encode that value. ``__cause__``
+    is the codec's exception.
 
-    The record is COMPLETE without a result, so the action does not run again. Duplicates get
-    :class:`NoResult`.
+    The record is completed without its result: the action does not run again, and duplicates raise
+    :class:`ResultNotKept`.
     """
 
     def __init__(self, *, value: object, token: int, advice: str = "") -> None:
@@ -244,9 +276,11 @@ class ResultNotSerializable(NotRecorded):
 
 
 class NoResult(TenureError):
-    """The action ran before, but its result is not available. Do not run it again.
+    """An earlier call has completed the action, but its result cannot be returned. Do not run the
+    action again.
 
-    Either the codec cannot decode ``payload``, or this is a :class:`ResultNotKept`.
+    Either the codec cannot decode the stored ``payload``, or the result was never stored, in which
+    case the error is the subclass :class:`ResultNotKept`.
     """
 
     def __init__(self, detail: str, payload: Payload | None) -> None:
@@ -255,5 +289,6 @@ class NoResult(TenureError):
 
 
 class ResultNotKept(NoResult):
-    """The action ran before. Its result was too large, or could not be encoded. In
-    ``once_many``, this is also the error for a result that cannot be decoded."""
+    """An earlier call has completed the action, but its result was not stored, because it was too
+    large or could not be encoded. Do not run the action again. ``once_many`` also uses this error
+    for a stored result that cannot be decoded."""

@@ -22,18 +22,21 @@ _BEFORE_RESPONSE: dict[str, Any] = (
 
 
 def session_dependency(sessions: Callable[[], AnySession]) -> Callable[..., AnySession]:
-    """Makes a dependency that gives the request's transaction, or else an ordinary session.
+    """Returns a FastAPI dependency that provides a synchronous SQLAlchemy session. For a request
+    that the middleware deduplicates, the session uses the middleware's transaction. For any other
+    request, it is an ordinary session.
 
-    ``sessions`` is a blocking ``sessionmaker``. Pass it as the middleware's ``receipt`` too::
+    ``sessions`` is a synchronous ``sessionmaker`` of SQLAlchemy 2. Also pass it to
+    ``tenure.asgi.Idempotency`` as ``receipt``::
 
         get_db = session_dependency(Sessions)
 
         @app.post("/orders")
         def create_order(db: Annotated[Session, Depends(get_db)]): ...
 
-    The session commits when the handler returns, before the response is sent, and rolls back if
-    the handler raises. Under a lease, ``commit()`` and ``rollback()`` act on a savepoint, and the
-    work becomes durable together with the receipt.
+    The session commits when the handler returns, before the response is sent, and rolls back if the
+    handler raises. In a deduplicated request, the handler's own ``commit()`` and ``rollback()`` act
+    on a savepoint, and its writes become durable only together with the stored response.
     """
 
     def opened(request: Request) -> Iterator[AnySession]:

@@ -12,9 +12,12 @@ EXACT = 2**53 - 1
 
 
 def fingerprint(value: object) -> str:
-    """The fingerprint of a request, for programs in Python: the SHA-256 of its JSON with sorted
-    keys. Raises TypeError or ValueError if it is not JSON. A key that is a number counts as its
-    text: ``{1: 2}`` is the same as ``{"1": 2}``.
+    """Hashes a request for the ``fingerprint`` option, which detects a key that is reused for a
+    different request. Returns the hex SHA-256 of ``value`` as JSON with sorted keys.
+
+    Raises TypeError or ValueError if ``value`` is not serializable as JSON. Numeric dict keys count
+    as strings, so ``{1: 2}`` and ``{"1": 2}`` have one hash. If clients in other languages share
+    the keys, use :func:`portable_fingerprint`.
 
     >>> fingerprint({"to": "a@example.org", "cents": 990})[:16]
     '6bb89e7eacbae8d5'
@@ -30,8 +33,11 @@ def _text_key(key: object) -> str:
 
 
 def portable_fingerprint(value: object) -> str:
-    """The fingerprint of a request that is the same in all languages: the SHA-256 of its form in
-    RFC 8785. Raises TypeError or ValueError if it has none, as NaN and integers over 2**53 - 1.
+    """Hashes a request for the ``fingerprint`` option, with the same result in every Tenure client
+    language. Returns the hex SHA-256 of ``value`` as canonical JSON (RFC 8785).
+
+    Raises TypeError or ValueError for a value without a canonical form, such as NaN, an integer
+    beyond 2**53 - 1, or a dict key that is not a string.
 
     >>> portable_fingerprint({"amount": 10.0}) == portable_fingerprint({"amount": 10})
     True

@@ -21,15 +21,18 @@ _BODY = "tenure.body"
 
 
 class Idempotency:
-    """A Flask extension that deduplicates requests by their ``Idempotency-Key`` header. A retry
-    gets the stored response, and the view does not run. The extension runs between the
-    ``before_request`` functions and the view::
+    """A Flask extension that deduplicates POST and PATCH requests by their ``Idempotency-Key``
+    header. The first request runs the view, and its response is stored. A retry gets the stored
+    response without running the view. Creating the extension installs it::
 
         Idempotency(app, client, "shop", lambda: current_user.get_id())
 
-    ``principal`` takes no argument, and may use ``current_user``, ``session``, ``g`` and
-    ``request``. ``before_request`` and ``after_request`` functions also run for a replay, and what
-    they add to a response is not stored.
+    ``service`` is a name that separates this application's keys from those of others. ``principal``
+    returns the ID of the current user, or None, which by default gets 403. It runs after the
+    ``before_request`` functions, and may use ``current_user``, ``session``, ``g`` and ``request``.
+
+    ``before_request`` and ``after_request`` functions also run for a replay, and what they add to a
+    response is not stored.
     """
 
     def __init__(
@@ -46,9 +49,9 @@ class Idempotency:
         vars(app).update(wsgi_app=self._keep_body, dispatch_request=self._dispatch_once)
 
     def drain(self) -> None:
-        """Waits until the running views have ended and their responses are stored, and then closes
-        the client. Call it at shutdown, from a thread that runs no view. During the wait, new
-        requests that would be deduplicated get a 503."""
+        """Shuts down gracefully: blocks until the running views have finished and their responses
+        are stored, and then closes the client. Meanwhile, new requests that would be deduplicated
+        get 503. Do not call it from a view, which would wait for itself."""
         self._middleware.drain()
 
     def _keep_body(self, environ: wsgi.Environ, start: wsgi.Start) -> Iterable[bytes]:

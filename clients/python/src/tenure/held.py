@@ -23,8 +23,9 @@ from tenure.steps import Call, T
 
 
 class Held:
-    """The lease on a record, as its action sees it: the fencing token, the signal of a loss, and
-    receipts. The base class of :class:`tenure.Lease` and :class:`tenure.AsyncLease`."""
+    """The lease that a running action holds on its record, as :func:`current_lease` returns it. It
+    has the fencing token, tells whether the lease is lost, and runs SQL transactions exactly once.
+    It is the base class of :class:`tenure.Lease` and :class:`tenure.AsyncLease`."""
 
     _is_entered = False
 
@@ -39,11 +40,12 @@ class Held:
         self.scope = holding.scope
         self.key = holding.key
         self.acquired: Acquired = holding.grant
+        """The cluster's response to the acquire that granted this lease."""
 
     @property
     def lost(self) -> Flag:
-        """An event that is set when the lease counts as lost, before another caller can hold the
-        record."""
+        """An event that is set when the action must stop: when the lease is lost, or its holder
+        ends it. The event is set before another caller can acquire the record."""
         # Most actions never ask for it. Threads that ask at the same time get the same one.
         flag: Flag = vars(self).get("_flag") or vars(self).setdefault(
             "_flag", self._new_flag(self._holding.time)
@@ -56,50 +58,57 @@ class Held:
 
     @property
     def token(self) -> int:
-        """The fencing token, which is larger than that of every earlier holder. Commit it to your
-        database before you read, and let the database reject writes with a smaller token."""
+        """The lease's fencing token, which is larger than that of every earlier holder. To fence
+        off an earlier holder, commit the token to your database before you read, and make the
+        database reject writes that have a smaller token."""
         return self.acquired.token
 
     @property
     def took_over(self) -> TookOver | None:
-        """The previous holder, if it neither completed nor released the record. It may have had its
-        effect. See also :attr:`may_have_run`."""
+        """The previous holder, if this lease took over from one whose lease expired or was
+        abandoned, and otherwise None. To decide whether the action may already have run, use
+        :attr:`may_have_run`, which also covers a resumed attempt."""
         return self.acquired.took_over
 
     @property
     def may_have_run(self) -> bool:
-        """Whether an earlier run of the action may have had its effect. If so, check for that
-        effect before you repeat it.
+        """Whether an earlier run of the action may have had its side effect. If so, check for that
+        side effect before you repeat it.
 
-        True after a takeover from another holder. Also true if this attempt already held the
-        record, because the caller came back after a crash or a response was lost.
+        True after a takeover from a holder that stored no result. Also true if this attempt ID
+        already held the lease, because the caller restarted after a crash, or a response was lost.
         """
         return self.took_over is not None or self.acquired.resumed
 
     @property
     def deadline(self) -> float:
-        """The time until which the lease is certainly held, on :func:`tenure.clock.now`."""
+        """The time until which the lease is certainly held, in seconds on the local monotonic clock
+        :func:`tenure.clock.now`. It is not a Unix time. Each successful heartbeat moves it
+        forward."""
         return self._holding.time.deadline
 
     def check(self) -> None:
-        """Raises :class:`LeaseLost` if the lease counts as lost."""
+        """Raises :class:`LeaseLost` if the lease is lost, may have expired, or was ended by its
+        holder. It sends no request, so you can call it before each side effect."""
         lost = self._holding.time.over()
         if lost is not None:
             raise copy.copy(lost)
 
     def keep(self) -> None:
-        """Lets the lease expire when its block or action ends, instead of releasing or abandoning
-        it. Call this if work may continue afterwards. A result is still stored."""
+        """Makes the lease expire by itself if the action or ``with`` block ends without a result,
+        instead of being released or abandoned at once. Other callers are blocked until it expires,
+        and then see ``may_have_run``. Call this method if work may continue in the background. If
+        the action returns a result, that is still stored."""
         self._holding.keep()
 
     def response_failed(self) -> None:
-        """Tells the ``Idempotency-Key`` middleware that the response is incomplete, for a stream
-        whose error it cannot see. The response is not stored, and a retry runs the handler again
-        with :attr:`may_have_run`. Call this before the stream ends."""
+        """Tells the ``Idempotency-Key`` middleware that the current response is incomplete, for a
+        stream whose error the middleware cannot see. The response is not stored, and a retry runs
+        the handler again with :attr:`may_have_run`. Call this method before the stream ends."""
         self._holding.break_response()
 
     def close(self) -> None:
-        """Stops the heartbeats, so that the lease runs out."""
+        """Stops the heartbeats without releasing the record, so the lease expires by itself."""
         self._holding.stop()
 
     def transaction(
@@ -115,27 +124,34 @@ class Held:
         join: bool | None = None,
         isolation: str | None = None,
     ) -> T:
-        """Runs ``body`` in a SQL transaction that also stores its result, as a *receipt*. If the
-        record's name has a receipt already, this returns its result, and ``body`` does not run. So
-        the writes of ``body`` commit exactly once, also if a holder dies or is paused.
+        """Calls ``body`` in a SQL transaction that commits at most once for this lease's scope and
+        key, and returns its result. The transaction also stores the result in a *receipt*, a row of
+        the table ``tenure_receipts``. If the receipt already exists, ``body`` does not run, and the
+        stored result is returned. So the writes are never repeated, even if a holder crashes or is
+        paused.
 
-        ``db`` is a connection of psycopg 3 or Django, an Engine, Connection or Session of
-        SQLAlchemy, or a :class:`tenure.receipts.Adapter`. ``body`` gets the library's transaction
-        object, and must not commit or roll back. ``schema`` is that of the table of receipts.
-        ``isolation`` is "read committed", "repeatable read" or "serializable".
+        ``db`` is a psycopg 3 or Django connection, a SQLAlchemy Engine, Connection or Session, or a
+        :class:`tenure.receipts.Adapter`. ``body`` gets the library's transaction object, and must
+        not commit or roll back. If ``body`` raises, its writes are rolled back, and the exception
+        propagates.
 
-        The receipt joins an open transaction of Django or of a Session, and the record is completed
-        only after you commit that. This logs a warning unless ``join`` is True, and is refused if
-        ``join`` is False. Any other connection must be idle.
+        - ``step``: a name that distinguishes several transactions under one lease.
+        - ``wait``: how long to wait for another holder's open transaction. The default is 5
+          seconds.
+        - ``codec`` or ``returns``: the serializer, or the result's type for the JSON codec. The
+          default is the return annotation of ``body``, or else the codec of the call that has the
+          lease.
+        - ``schema``: the database schema that contains the receipts table.
+        - ``join``: what to do if a Django connection or a Session already has a transaction open.
+          By default, the receipt joins it with a warning, and the record is completed only after
+          you commit. True omits the warning, and False refuses the call. Any other connection must
+          be idle.
+        - ``isolation``: "read committed", "repeatable read" or "serializable". The default is the
+          connection's level.
 
-        Each further receipt of one lease needs a ``step`` name of its own. ``codec`` and
-        ``returns`` are as for ``once``. Without them, the annotation of ``body`` names the type, or
-        else the codec of the lease's call is used.
-
-        Raises :class:`FingerprintMismatch` if the receipt is that of another request, and
-        :class:`AlreadyInProgress` if another holder's transaction stays open for ``wait`` seconds.
-        After these, and after a commit with an unknown outcome, the record is not completed even
-        if the action returns.
+        Raises :class:`FingerprintMismatch` if the receipt belongs to a different request, and
+        :class:`AlreadyInProgress` if ``wait`` runs out. After these errors, and after a commit with
+        an unknown outcome, the record is not completed even if the action returns.
         """
         work: drivers.Work[T] = self._transaction(
             body, step, wait, codec, returns, schema, join, isolation
@@ -155,12 +171,19 @@ class Held:
         join: bool | None = None,
         isolation: str | None = None,
     ) -> T:
-        """Awaits ``body`` in a SQL transaction that also stores its result, as a *receipt*. If the
-        record has a receipt already, this returns the stored result, and ``body`` does not run.
+        """Awaits ``body`` in a SQL transaction that commits at most once for this lease's scope and
+        key, and returns its result. The transaction also stores the result in a *receipt*, a row of
+        the table ``tenure_receipts``. If the receipt already exists, ``body`` does not run, and the
+        stored result is returned.
 
-        ``db`` is a Pool or Connection of asyncpg, an AsyncConnection of psycopg 3, one of
-        SQLAlchemy's asyncio classes, or a :class:`tenure.receipts.AsyncAdapter`.
-        :meth:`transaction` describes the options and the errors.
+        ``db`` is an asyncpg Pool or Connection, a psycopg 3 AsyncConnection, a SQLAlchemy
+        AsyncEngine, AsyncConnection or AsyncSession, or a :class:`tenure.receipts.AsyncAdapter`.
+        ``body`` gets the library's transaction object, and must not commit or roll back. If
+        ``body`` raises, its writes are rolled back.
+
+        Raises :class:`FingerprintMismatch` if the receipt belongs to a different request, and
+        :class:`AlreadyInProgress` if another holder's transaction stays open for ``wait`` seconds
+        (5 by default). :meth:`transaction` describes the other options.
         """
         work: drivers.Work[T] = self._transaction(
             body, step, wait, codec, returns, schema, join, isolation
@@ -224,12 +247,16 @@ current: ContextVar[tuple[Held, ...]] = ContextVar("tenure_leases", default=())
 
 
 def current_lease() -> Held | None:
-    """The lease of the running action, if ``once``, ``once_many`` or a middleware started it: its
-    fencing token, and whether the action may have run before."""
+    """Returns the lease of the action or HTTP handler that is calling, if ``once``, ``once_many``
+    or a middleware started it. The lease has the fencing ``token`` and ``may_have_run``. Returns
+    None elsewhere, and in a ``once_many(together=True)`` action with several items: use
+    :func:`current_leases` there."""
     leases = current.get()
     return leases[0] if len(leases) == 1 else None
 
 
 def current_leases() -> tuple[Held, ...]:
-    """The leases of the running action: one for each item that ``once_many`` has given to it."""
+    """Returns all leases of the action that is calling. A ``once_many(together=True)`` action has
+    one for each of its items, in order. Any other action or deduplicated HTTP handler has one.
+    Elsewhere, the tuple is empty."""
     return current.get()

@@ -47,8 +47,8 @@ WATCH_WAIT = 10.0
 
 
 class HeldLock:
-    """A held lock or slot of a semaphore, with its fencing token. The base class of
-    :class:`tenure.Lock` and :class:`tenure.AsyncLock`."""
+    """A distributed lock, or one slot of a semaphore, that the caller currently holds. It is the
+    base class of :class:`tenure.Lock` and :class:`tenure.AsyncLock`."""
 
     def __init__(self, lease: Held, key: str) -> None:
         grant = lease.acquired
@@ -56,20 +56,26 @@ class HeldLock:
         self.scope = lease.scope
         self.key = key
         self.token = grant.token
-        """The fencing token. It orders the holders of one slot."""
+        """The fencing token, which is larger than that of every earlier holder of this lock or
+        semaphore slot. Pass it to the protected resource, so that the resource can reject an
+        earlier holder."""
         self.slot = grant.slot if isinstance(grant, SlotAcquired) else 0
-        """Which of a semaphore's slots is held, from 0 to ``limit - 1``."""
+        """The semaphore slot that is held, from 0 to ``limit - 1``. It is 0 for a plain lock."""
         self.took_over: TookOver | None = grant.took_over
-        """The previous holder, if it lost the lock instead of releasing it."""
+        """The previous holder, if its lease expired or was abandoned instead of being released.
+        Otherwise None."""
         self.may_have_run = lease.may_have_run
-        """Whether the previous holder may have stopped halfway."""
+        """Whether an earlier holder may have left its work unfinished, because it did not release
+        the lock."""
 
     def check(self) -> None:
-        """Raises :class:`LeaseLost` if the lock is lost."""
+        """Raises :class:`LeaseLost` if the lock is lost, may have expired, or was released. It
+        sends no request, so you can call it before each side effect."""
         self._lease.check()
 
     def keep(self) -> None:
-        """Lets the lease expire instead of releasing it, because work outlives the block."""
+        """Makes the lock expire with its lease after the block ends, instead of being released at
+        once. Call this method if work may continue in the background after the block."""
         self._lease.keep()
 
 

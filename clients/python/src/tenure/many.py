@@ -43,29 +43,35 @@ YIELD_FOR = 0.0001
 
 @dataclass(frozen=True)
 class NotKept:
-    """The action ran before, and its result was not kept or cannot be decoded. The item is done."""
+    """The outcome of an item of ``once_many`` whose action an earlier call has completed, but whose
+    result was not stored or cannot be decoded. The item is done: do not redeliver it."""
 
     error: ResultNotKept
 
 
 @dataclass(frozen=True)
 class Busy:
-    """Another holder has the record. It may still die, so the item must come again."""
+    """The outcome of an item of ``once_many`` that another caller is processing, so its action did
+    not run here. That caller may still fail, so redeliver the item later."""
 
     error: AlreadyInProgress
 
 
 @dataclass(frozen=True)
 class Failed:
-    """The item must come again. ``error`` is that of its action, or one of :meth:`Client.once`."""
+    """The outcome of an item of ``once_many`` that is not done, and must be redelivered. ``error``
+    is what the action, ``key`` or ``fingerprint`` raised, or a :class:`TenureError`. Only for the
+    subclass :class:`Unrecorded` has the action succeeded."""
 
     error: Exception
 
 
 @dataclass(frozen=True)
 class Unrecorded(Ran[T], Failed):
-    """The action ran here and returned ``value``, but duplicates may not get it: ``error`` is a
-    :class:`NotRecorded`. It is a :class:`Ran`, and a :class:`Failed` for those who log errors."""
+    """The outcome of an item of ``once_many`` whose action ran and returned ``value``, but whose
+    result may not be stored. ``error`` is the :class:`NotRecorded` that says why. This class
+    derives from both :class:`Ran` and :class:`Failed`, so test for ``Ran`` before you dead-letter
+    an item."""
 
 
 Results = Optional[Sequence[T]]
@@ -85,13 +91,15 @@ def _is_done(outcome: ItemOutcome[Any]) -> bool:
 
 
 class Outcomes(Sequence[ItemOutcome[T]], Generic[T]):
-    """The outcome of each item, in order."""
+    """What ``once_many`` returns: a sequence with one outcome for each item, in the order of the
+    items. ``committable`` says how far a queue consumer may commit its offset."""
 
     def __init__(self, outcomes: list[ItemOutcome[T]]) -> None:
         self._outcomes = outcomes
         undone = (at for at, one in enumerate(outcomes) if not _is_done(one))
         self.committable = next(undone, len(outcomes))
-        """How many items from the start are done. A consumer may commit its offset past these."""
+        """The number of leading items that are done and need no redelivery. A queue consumer may
+        commit its offset past these items, and no further."""
 
     @overload
     def __getitem__(self, index: int) -> ItemOutcome[T]: ...

@@ -44,19 +44,23 @@ another call of this process acquires the record. The answer may be for both."""
 
 @dataclass(frozen=True)
 class Ran(Generic[T]):
-    """The action ran here. ``value`` is what it returned."""
+    """The outcome of ``once``, or of an item of ``once_many``, if this call ran the action.
+    ``value`` is what the action returned."""
 
     value: T
 
 
 @dataclass(frozen=True)
 class Replayed(Generic[T]):
-    """The action ran before. ``value`` is its stored result."""
+    """The outcome of ``once``, or of an item of ``once_many``, if another call had already run the
+    action, so this call did not. ``value`` is the stored result, decoded."""
 
     value: T
 
 
 Outcome = Union[Ran[T], Replayed[T]]
+"""What ``once`` returns: ``Ran`` if this call ran the action, and otherwise ``Replayed``. Both have
+the result as ``value``."""
 
 
 @dataclass(frozen=True)

@@ -43,9 +43,12 @@ def instrument(
     meter_provider: metrics.MeterProvider | None = None,
     include_keys: bool = False,
 ) -> None:
-    """Traces and counts the ``once`` and ``lock`` calls of a client, and its middleware's requests.
+    """Turns on OpenTelemetry spans and metrics for the ``once`` and ``lock`` calls of ``client``,
+    and for the requests of any middleware that uses it. Call this function once, at startup.
 
-    The providers are the global ones by default. ``include_keys`` adds ``tenure.key`` to spans.
+    The providers default to the global ones. Spans omit idempotency keys, unless ``include_keys``
+    adds them as the attribute ``tenure.key``. An exception from the SDK is logged, and never fails
+    a call.
     """
     tracer = trace.get_tracer("tenure", tracer_provider=tracer_provider)
     meter = metrics.get_meter("tenure", meter_provider=meter_provider)

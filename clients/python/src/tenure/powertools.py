@@ -77,12 +77,13 @@ class _Invocation:
 
 
 class TenurePersistenceLayer(BasePersistenceLayer):
-    """Stores idempotency records as records of ``scope``.
+    """A ``persistence_store`` for the idempotency utility of AWS Lambda Powertools, which stores
+    its records in a Tenure cluster, under ``scope``.
 
-    ``lease`` protects an invocation whose remaining time is unknown, because no Lambda context was
-    registered. By default, its lease is as long as its record is kept, as in the utility's other
-    stores. Then no other invocation can take over if it dies. The ``timeout`` of the client should
-    be shorter than the function's.
+    An invocation's lease lasts as long as its remaining Lambda time. If no Lambda context was
+    registered, it lasts ``lease`` seconds. The default is then the record's whole expiry time, as
+    in Powertools' other stores, so a crashed invocation blocks retries for that long. Give
+    ``client`` a ``timeout`` that is shorter than the Lambda function's.
     """
 
     def __init__(
@@ -98,7 +99,8 @@ class TenurePersistenceLayer(BasePersistenceLayer):
 
     @property
     def function_name(self) -> str:
-        """The prefix of keys. The utility sets it for each call, so each thread needs its own."""
+        """The name of the idempotent function, which Powertools sets for each call, and uses as the
+        prefix of keys. Each thread has its own value."""
         return self._function.get(self._latest_function)
 
     @function_name.setter
@@ -109,7 +111,9 @@ class TenurePersistenceLayer(BasePersistenceLayer):
     def save_inprogress(
         self, data: dict[str, Any], remaining_time_in_millis: int | None = None
     ) -> None:
-        """Starts an invocation. Its lease is the time that it has left."""
+        """Acquires the lease for the event ``data``, for ``remaining_time_in_millis``. Powertools
+        calls this method before the function runs. Raises IdempotencyItemAlreadyExistsError if the
+        event is in progress or has completed."""
         # The utility converts that into a time of day, which is an hour off when summer time ends.
         invocation = _Invocation(data, self.function_name, remaining_time_in_millis)
         try:
@@ -120,7 +124,9 @@ class TenurePersistenceLayer(BasePersistenceLayer):
                 self._remember(invocation)
 
     def save_success(self, data: dict[str, Any], result: dict[str, Any]) -> None:
-        """Records the response of an invocation, or a mark if it cannot be stored."""
+        """Stores ``result`` as the response to the event ``data``. Powertools calls this method
+        after the function returns. If the result cannot be stored, the record is completed without
+        it, so the function does not run again."""
         invocation = self._take(data)
         with self._serving(invocation):
             try:
@@ -132,7 +138,10 @@ class TenurePersistenceLayer(BasePersistenceLayer):
                 raise
 
     def delete_record(self, data: dict[str, Any], exception: Exception) -> None:
-        """Ends the lease of an invocation that has failed."""
+        """Ends the lease for the event ``data`` without a result, so that a retry runs the function
+        again. Powertools calls this method after the function raises ``exception``. The record is
+        deleted, unless the function may have had its side effect, as after
+        :class:`tenure.Unsure`."""
         invocation = self._take(data)
         if invocation.holding is not None:
             self._client._connections().drive(invocation.holding.end(cause_of(exception)))

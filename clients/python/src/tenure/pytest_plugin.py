@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def tenure_cluster() -> Iterator[Cluster]:
-    """A cluster of one node, new for this test, whose time and faults the test controls: see
-    :mod:`tenure.testing`."""
+    """A pytest fixture that starts a one-node Tenure cluster for a test, and stops it afterwards.
+    Use it to create clients, move the cluster's clock and inject faults."""
     with Cluster() as cluster:
         yield cluster

@@ -45,7 +45,8 @@ class Given(TypedDict, total=False):
 
 
 class Settings:
-    """The settings and counters of a client. The base class of both clients."""
+    """The base class of :class:`tenure.Client` and :class:`tenure.AsyncClient`, which holds their
+    constructor options and failure counters. Use one of those two classes instead."""
 
     def __init__(
         self,
@@ -113,26 +114,33 @@ class Settings:
 
     @property
     def holder(self) -> str:
-        """The display name of this client's leases: by default the host name and process ID."""
+        """The display name that other callers and operators see on this client's leases. The
+        default is ``hostname:pid``. Setting it affects later acquires."""
         return self._cluster.holder
 
     @holder.setter
     def holder(self, name: str) -> None:
+        """Sets the display name that other callers and operators see on later leases."""
         self._cluster.name = name
 
     @property
     def read_back_failures(self) -> int:
-        """The number of results so far that did not decode to an equal value."""
+        """The number of action results that, when this client encoded and decoded them as a check,
+        did not come back equal. Duplicates of those actions get a value with other types, or an
+        error."""
         return self._cluster.read_back_failures
 
     @property
     def fallbacks(self) -> int:
-        """The number of requests so far that a middleware has admitted without a lease."""
+        """The number of HTTP requests that this client's middleware ran without a lease because the
+        cluster was unavailable (the ``fallback`` option). Only their SQL receipts protected
+        them."""
         return self._cluster.fallbacks
 
     @property
     def early_return_failures(self) -> int:
-        """The number of results so far that were not stored after their calls returned early."""
+        """The number of ``return_early=True`` calls whose result could not be stored after the call
+        had returned. Their actions may run again."""
         return self._keeper.pending().failures
 
     def _options(self, given: Given) -> Options:

@@ -51,13 +51,15 @@ ANSWER = 60.0
 
 
 class Cluster:
-    """A cluster that runs as long as its ``with`` block.
+    """A real Tenure cluster for tests, with a clock and faults that the test controls. As a context
+    manager, it starts ``tenure dev --test`` in a subprocess, and stops it on exit.
 
-    ``nodes`` is 1 by default; faults of the leader need 3. ``binary`` is the path of the program.
-    With ``manual_time``, time stands still until :meth:`advance` moves it.
+    ``nodes`` is the number of nodes: leader faults need 3. ``binary`` is the path of ``tenure``,
+    which by default comes from TENURE_BIN, the PATH or the package ``tenure-server``. With
+    ``manual_time``, the cluster's clock moves only when you call :meth:`advance`.
 
-    ``running`` has the HTTP addresses of a ``tenure dev --test`` to use instead of starting one.
-    That cluster keeps running afterwards, with its records, clock and faults.
+    To use a ``tenure dev --test`` that is already running, pass its HTTP addresses as ``running``.
+    That cluster is not stopped on exit, and keeps its records, clock and faults.
     """
 
     def __init__(
@@ -129,14 +131,15 @@ class Cluster:
             stream.close()
 
     def client(self, **settings: Any) -> Client:
-        """A client of this cluster. The settings are those of :class:`tenure.Client`."""
+        """Returns a new :class:`tenure.Client` for this test cluster. ``settings`` are keyword
+        arguments for its constructor. A CA or credential in the environment is ignored."""
         # A CA or a credential in the environment is for another cluster.
         settings = {"ca": "", "credential": "", **settings}
         return Client(self.endpoints, **settings)
 
     def attach(self, client: AnyClient) -> AnyClient:
-        """Makes a client that exists already, such as that of a module with ``@client.once``, use
-        this cluster as long as it runs. Returns the client."""
+        """Redirects an existing client, such as your application's module-level client, to this
+        test cluster until the cluster's ``with`` block ends. Returns the same client."""
         self._redirect(client._keeper)
         if isinstance(client, Client):
             self._attached.callback(client.close)
@@ -150,73 +153,114 @@ class Cluster:
         cluster.ca_file = None
 
     def advance(self, by: Seconds) -> int:
-        """Moves the cluster's time forward, and returns it, in milliseconds. Leases run out.
-        Requests that have waited for that, and duplicates that were delayed until then, are
-        answered when this returns."""
+        """Moves the test cluster's clock forward by ``by`` seconds, which expires leases and TTLs
+        without sleeping. Returns the new cluster time in milliseconds, after the requests that were
+        waiting or delayed until then have been processed. The clients' clocks do not move."""
         now: int = self.call("POST", "clock", {"advance_ms": milliseconds(by)})["at"]["now_ms"]
         return now
 
     def lose_request(self, op: str | None = None, **on: Any) -> int:
-        """The connection breaks before the request arrives, and nothing happens.
+        """Injects a fault: the connection breaks before the next matching request arrives, so the
+        request has no effect. Returns the fault's ID, for :meth:`fired`.
 
-        This and the methods after it add a fault, and return its id. ``op`` is the kind of request
-        that meets it: acquire, complete, release, abandon, extend, get, wait, list, purge or erase.
-        ``scope``, ``key`` and ``holder`` choose the records. After ``skip`` requests that pass
-        unharmed, ``times`` requests meet the fault: 1 by default."""
+        ``op`` restricts the fault to one operation, such as "acquire". ``on`` takes the filters
+        ``scope``, ``key`` and ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.
+        """
         return self.fault("lose_request", op, **on)
 
     def lose_answer(self, op: str | None = None, **on: Any) -> int:
-        """The request is carried out, and the connection breaks before its answer."""
+        """Injects a fault: the next matching request takes effect, but the connection breaks before
+        the response arrives. Returns the fault's ID, for :meth:`fired`.
+
+        ``op`` restricts the fault to one operation, such as "complete". ``on`` takes the filters
+        ``scope``, ``key`` and ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.
+        """
         return self.fault("lose_answer", op, **on)
 
     def answer(self, code: str, op: str | None = None, **on: Any) -> int:
-        """The caller gets the refusal with this code of the HTTP API, like ``no_leader``."""
+        """Injects a fault: the next matching request gets the HTTP API error ``code``, such as
+        "no_leader", as its response. Returns the fault's ID, for :meth:`fired`.
+
+        ``op`` restricts the fault to one operation, such as "acquire". ``on`` takes the filters
+        ``scope``, ``key`` and ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.
+        """
         return self.fault({"answer": code}, op, **on)
 
     def delay(self, by: Seconds, op: str | None = None, **on: Any) -> int:
-        """The request arrives late, by this much of the cluster's time."""
+        """Injects a fault: the next matching request is processed only after ``by`` seconds of
+        cluster time, which :meth:`advance` can skip. Returns the fault's ID, for :meth:`fired`.
+
+        ``op`` restricts the fault to one operation, such as "complete". ``on`` takes the filters
+        ``scope``, ``key`` and ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.
+        """
         return self.fault({"delay_ms": milliseconds(by)}, op, **on)
 
     def repeat_after(self, time: Seconds, op: str | None = None, **on: Any) -> int:
-        """The request is carried out, and once more after this much of the cluster's time, as a
-        duplicate that was stuck in the network."""
+        """Injects a fault: the next matching request is processed normally, and again after
+        ``time`` seconds of cluster time, like a duplicate that the network delayed. Returns the
+        fault's ID, for :meth:`fired`.
+
+        ``op`` restricts the fault to one operation, such as "acquire". ``on`` takes the filters
+        ``scope``, ``key`` and ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.
+        """
         return self.fault({"repeat_after_ms": milliseconds(time)}, op, **on)
 
     def steal(self, scope: str, key: str, op: str | None = None, **on: Any) -> int:
-        """Another holder, ``test-thief``, has taken over the record before the next request for
-        it."""
+        """Injects a fault: just before the next request for this scope and key, another holder
+        named ``test-thief`` takes over the record, so the current holder loses its lease. Returns
+        the fault's ID, for :meth:`fired`.
+
+        ``op`` restricts the fault to one operation, such as "complete". ``on`` takes the filter
+        ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.
+        """
         return self.fault("steal", op, scope=scope, key=key, **on)
 
     def fault(self, do: object, op: str | None = None, **on: Any) -> int:
-        """Adds a fault in the form of ``POST /v1/test/faults``, and returns its id."""
+        """Injects a fault into matching requests, and returns its ID, for :meth:`fired`. ``do`` is
+        the fault as ``POST /v1/test/faults`` takes it, such as ``"lose_answer"`` or ``{"delay_ms":
+        500}``.
+
+        ``op`` is the operation to match: "acquire", "complete", "release", "abandon", "extend",
+        "get", "wait", "list", "purge" or "erase". None matches any. The keyword arguments
+        ``scope``, ``key`` and ``holder`` narrow the match. The first ``skip`` matching requests (0
+        by default) pass normally, and the next ``times`` requests (1 by default) get the fault.
+        """
         counts: dict[str, Any] = {name: on.pop(name) for name in ("skip", "times") if name in on}
         body = {"on": {"op": op, **on}, "do": do, **counts}
         added: int = self.call("POST", "faults", body)["id"]
         return added
 
     def fired(self, fault: int) -> int:
-        """How many requests have met the fault with this id."""
+        """Returns the number of requests into which a fault has been injected so far. ``fault`` is
+        the ID that a method such as :meth:`lose_answer` returned. The number is 0 after
+        :meth:`clear_faults`."""
         armed = self.call("GET", "faults")["faults"]
         return sum(found["fired"] for found in armed if found["id"] == fault)
 
     def clear_faults(self) -> None:
-        """Removes all faults."""
+        """Removes all request faults from the test cluster, so that later requests are processed
+        normally."""
         self.call("DELETE", "faults")
 
     def crash_leader(self, back_after: Seconds = 1) -> int:
-        """Cuts the power of the leader, and returns its id. It comes back without what was not
-        synced."""
+        """Simulates a power failure of the leader, and returns its node ID. The node restarts after
+        ``back_after`` seconds, without the writes that it had not synced to disk. Start the cluster
+        with ``nodes=3``, so that another node can take over."""
         return self.leader("crash", back_after)
 
     def leader(self, do: str, duration: Seconds = 1) -> int:
-        """Does this to the leader, and returns its id: ``crash``, ``isolate``, ``pause`` or
-        ``transfer``."""
+        """Injects a fault into the current leader for ``duration`` seconds, and returns its node
+        ID. ``do`` is "crash" (a power failure), "isolate" (a network partition from the other
+        nodes), "pause" (a frozen process) or "transfer" (another node becomes the leader). Start
+        the cluster with ``nodes=3``."""
         body = {"do": do, "for_ms": milliseconds(duration)}
         node: int = self.call("POST", "leader", body)["node"]
         return node
 
     def call(self, method: str, path: str, body: object = None) -> Any:
-        """Makes a call under ``/v1/test/``. A ``ValueError`` says what is wrong with it."""
+        """Sends an HTTP request to the test cluster's control API at ``/v1/test/{path}``, with
+        ``body`` as JSON, and returns the parsed response. Raises ValueError with the server's
+        message if the response is an error."""
         request = urllib.request.Request(
             f"http://{self.endpoints[0]}/v1/test/{path}",
             method=method,
@@ -234,18 +278,22 @@ class Cluster:
 
 
 class ClusterTestCase(unittest.TestCase):
-    """Gives each test a new cluster, so that tests which use one key do not share its record::
+    """A ``unittest`` base class that starts a new Tenure cluster for each test, so that tests which
+    use the same key do not share its record. List it first among the base classes::
 
         class OrderTests(ClusterTestCase, django.test.TestCase): ...
 
-    During a test, every existing client of the process uses ``self.tenure_cluster``, and so does a
+    During a test, every existing client in the process uses ``self.tenure_cluster``, and so does a
     new client that reads ``TENURE_ENDPOINTS``.
     """
 
     tenure_cluster: Cluster
+    """The cluster of the running test. Use it to move the clock and to inject faults."""
 
     def run(self, result: unittest.TestResult | None = None) -> unittest.TestResult | None:
         # Unlike setUp, this also works for a subclass that does not call super().
+        """Runs one test with a new Tenure cluster, to which all clients in the process are
+        redirected until the test ends. The test runner calls this method."""
         with Cluster() as cluster, mock.patch.dict(os.environ):
             self.tenure_cluster = cluster
             os.environ["TENURE_ENDPOINTS"] = ",".join(cluster.endpoints)
@@ -257,7 +305,8 @@ class ClusterTestCase(unittest.TestCase):
 
 
 def find_binary() -> str:
-    """The path of the program ``tenure``."""
+    """Returns the path of the ``tenure`` executable, from TENURE_BIN, the PATH or the package
+    ``tenure-server``. Raises FileNotFoundError if there is none."""
     binary = os.environ.get("TENURE_BIN") or shutil.which("tenure")
     # An editor may run the tests without activating the virtual environment.
     binary = binary or shutil.which("tenure", path=sysconfig.get_path("scripts"))

@@ -34,11 +34,14 @@ App = Callable[[Environ, Start], Iterable[bytes]]
 
 
 class Idempotency:
-    """WSGI middleware that deduplicates requests by their ``Idempotency-Key`` header. A retry gets
-    the stored response, and ``app`` does not run. ``service`` becomes part of the records' scopes.
+    """WSGI middleware that deduplicates POST and PATCH requests by their ``Idempotency-Key``
+    header. The first request runs ``app``, and its response is stored. A retry gets the stored
+    response without running ``app``, or 409 while the first request is still running.
 
-    ``principal`` gives the sender of a request, or None. It must authenticate the request, or use
-    what an outer middleware has left in it: a replay never reaches ``app``.
+    ``service`` is a name that separates this application's keys from those of others. ``principal``
+    returns the ID of the user who sent a request, or None, which by default gets 403. Each user has
+    their own keys. The function must authenticate the request, or read what an outer middleware has
+    set, because a replay never reaches ``app``.
     """
 
     def __init__(
@@ -116,9 +119,9 @@ class Idempotency:
             current.reset(outer)
 
     def drain(self) -> None:
-        """Waits until the running handlers have ended and their responses are stored, and then
-        closes the client. Call it at shutdown, from a thread that runs no handler. During the wait,
-        new requests that would be deduplicated get a 503."""
+        """Shuts down gracefully: blocks until the running handlers have finished and their
+        responses are stored, and then closes the client. Meanwhile, new requests that would be
+        deduplicated get 503. Do not call it from a handler, which would wait for itself."""
         with self._gate.draining():
             self._client._connections().drive(self._gate.idle())
             self._client.close()

@@ -41,12 +41,20 @@ SETTING = "TENURE_IDEMPOTENCY"
 
 
 class Idempotency:
-    """Put it last in MIDDLEWARE, and configure it with the dict TENURE_IDEMPOTENCY.
+    """Django middleware that deduplicates POST and PATCH requests by their ``Idempotency-Key``
+    header. The view runs in a database transaction that also stores its response, so its writes
+    commit exactly once. A retry gets the stored response without running the view.
 
-    ``service`` is required. ``principal`` is a function of the request, and ``client`` a
-    :class:`tenure.Client`; both may be dotted paths. ``database`` is an alias, ``schema`` that of
-    the receipts, and ``paths`` are the prefixes to which it applies. Other keys are the fields of
-    :class:`tenure.idempotency.Options`.
+    Put the class last in MIDDLEWARE, and configure it with the dict TENURE_IDEMPOTENCY:
+
+    - ``service`` (required): a name that separates this application's keys from those of others.
+    - ``principal``: a function, or its dotted path, that returns the ID of a request's user. The
+      default uses ``request.user``.
+    - ``client``: a :class:`tenure.Client`, or its dotted path. The default reads TENURE_ENDPOINTS.
+    - ``database``: the alias in DATABASES, "default" by default.
+    - ``schema``: the database schema of the table ``tenure_receipts``.
+    - ``paths``: the path prefixes to deduplicate, by default all.
+    - Any field of :class:`tenure.idempotency.Options`.
     """
 
     def __init__(self, get_response: Callable[[Any], Any]) -> None:
@@ -137,11 +145,15 @@ class Idempotency:
         return self._run(request, admitted, whole)
 
     def process_view(self, request: Any, view: Any, *_: object) -> None:
+        """Django's hook before a view. It notes whether ATOMIC_REQUESTS will wrap the view in a
+        savepoint, so that a rollback of the view's writes is detected."""
         running: _View | None = getattr(request, "_tenure_view", None)
         if running is not None and self._alias not in getattr(view, "_non_atomic_requests", ()):
             running.expect_savepoint()
 
     def process_exception(self, request: Any, _: Exception) -> None:
+        """Django's hook for an exception from a view. It notes the exception for the option
+        ``rollback_on_error``, and leaves the response to Django."""
         if (running := getattr(request, "_tenure_view", None)) is not None:
             running.has_raised = True
 

@@ -4,7 +4,8 @@ from django.db import models
 
 
 class Receipt(models.Model):
-    """A stored result. The real primary key is (scope, key, step), which Django 4.2 cannot say."""
+    """A row of ``tenure_receipts``: the result of an action or request, committed with its writes.
+    The table's real primary key is (scope, key, step), which Django 4.2 cannot declare."""
 
     scope = models.TextField()
     key = models.TextField()

@@ -1,4 +1,4 @@
-"""Functions that tell the middleware whose request it is."""
+"""Functions for the middleware's ``principal`` setting, which return the ID of a request's user."""
 
 from __future__ import annotations
 
@@ -13,16 +13,18 @@ from tenure.commands import Key, key_text
 from tenure.errors import InvalidArgument
 
 Tenant = Union[Key, Callable[[Any], Union[Key, None]], None]
-"""A tenant's name or id, or a function that finds it in the authenticated request."""
+"""A tenant's name or ID, or a function that returns it for an authenticated request."""
 
 _BODY_STATE = ("_post", "_files", "_stream", "_read_started")
 
 
 def user(request: Any, *, tenant: Tenant = None) -> str | None:
-    """The primary key of ``request.user``, if that is logged in.
+    """Returns the primary key of ``request.user`` as a string, or None if no user is logged in.
+    This function is the default ``principal`` of the Django middleware, which keeps each user's
+    idempotency keys apart.
 
-    Pass ``tenant`` if users of different tenants can have the same primary key, as with a schema
-    per tenant. Otherwise they get each other's responses.
+    Pass ``tenant``, which becomes part of the result, if users of different tenants can have the
+    same primary key, as with a schema per tenant. Otherwise they can get each other's responses.
     """
     found = getattr(request, "user", None)
     if found is None or not found.is_authenticated:
@@ -35,12 +37,17 @@ def user(request: Any, *, tenant: Tenant = None) -> str | None:
 
 
 def drf_user(request: Any, *, tenant: Tenant = None) -> Any:
-    """The primary key of the user that the authenticators of a Django REST Framework view find.
+    """A ``principal`` for Django REST Framework (DRF): runs the authenticators of the request's
+    view, and returns the user's primary key as a string. Pass ``tenant`` if users of different
+    tenants can have the same primary key.
 
-    Without one, this returns the view's own 401 or 403. With ``allow_anonymous``, a request without
-    credentials passes to the view instead. For another view, it is :func:`user`.
-    A URL that matches no view has no DRF user, so a POST to it, or without its trailing slash, gets
-    403 ``no_principal`` instead of 404.
+    If authentication fails, returns the view's own 401 or 403 response, which the middleware sends.
+    With ``allow_anonymous``, returns None for a request without credentials, which then reaches the
+    view.
+
+    For a view that is not DRF's, or a URL that matches no view, the function uses ``request.user``.
+    So a token-authenticated POST to an unknown URL, or without its trailing slash, gets 403
+    ``no_principal`` instead of 404.
     """
     from rest_framework.exceptions import APIException, NotAuthenticated
 

@@ -1,7 +1,7 @@
-"""What :mod:`tenure.asgi` and :mod:`tenure.wsgi` share. Nothing here does I/O.
+"""The options and helpers that all ``Idempotency-Key`` middlewares share.
 
-Names, fingerprints, payloads and answers are those of the Rust layer ``tenure-idempotency``. So
-services in both languages can serve the same keys.
+Scopes, fingerprints, stored responses and error responses match those of the Rust crate
+``tenure-idempotency``, so services in both languages can serve the same keys.
 """
 
 from tenure.idempotency.gate import Principal, scope_of

@@ -27,7 +27,9 @@ class Identity(NamedTuple):
 
 
 def fingerprint_of(method: str, target: bytes, body: bytes, *more: bytes) -> str:
-    """The hash of a request."""
+    """Returns the hex SHA-256 of an HTTP request, by which the middleware detects a key that is
+    reused for a different request. ``target`` is the path with its query, and ``more`` are further
+    bytes to include in the hash."""
     return hashlib.sha256(_framed([method.encode(), target, body, *more])).hexdigest()
 
 

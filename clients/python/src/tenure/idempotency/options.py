@@ -16,87 +16,123 @@ TURNED_AWAY = (307, 308, 401, 407, 421, 425)
 
 
 def is_last_word(status: int) -> bool:
-    """Whether a status is final for its request. The others ask the client to retry."""
+    """Returns whether a response with this HTTP status is final, so that the middleware stores and
+    replays it by default. True for 200 to 499, except the statuses that ask for a retry: 307, 308,
+    401, 407, 408, 419, 421, 425, 429 and 499."""
     return 200 <= status < 500 and status not in (*TURNED_AWAY, 408, 419, 429, 499)
 
 
 @dataclass(frozen=True)
 class Fallback:
-    """The limits for requests that run on their receipts alone, during an outage."""
+    """Settings for the middleware's ``fallback`` option. While the cluster is unavailable, that
+    option runs requests without a lease, and deduplicates them only by their receipts in your SQL
+    database. Durations are seconds or timedeltas."""
 
     timeout: Duration = 1.0
-    """How long a request waits for its lease, and again for the recording of its response."""
+    """How many seconds a request waits for its lease before it runs without one. The same limit
+    applies to storing the response in the cluster."""
     limit: int = 32
-    """The maximum number of fallbacks and receipt reads at a time. A further request waits for a
-    place or for the cluster. It gets 503 once the outage is longer than the client's timeout."""
+    """The maximum number of concurrent requests that run without a lease, or look up a receipt.
+    Further requests wait until one finishes or the cluster recovers. They get 503 once the outage
+    has lasted longer than the client's ``timeout``."""
     cooldown: Duration = 5.0
-    """How long requests skip the cluster after a failure, before one of them tries it again."""
+    """For how many seconds after a failure requests skip the cluster, before one request tries it
+    again."""
 
 
 @dataclass(frozen=True)
 class Options:
-    """The options of a middleware. Durations are seconds or timedeltas."""
+    """Settings for the ``Idempotency-Key`` middleware of ASGI, WSGI, Flask and Django. By default,
+    POST and PATCH requests must have a key, and their responses are stored for 24 hours. Durations
+    are seconds or timedeltas."""
 
     methods: Collection[str] = ("POST", "PATCH")
-    """The methods that are covered. Other requests pass through, even if they have a key."""
+    """The HTTP methods that are deduplicated. Requests with other methods go straight to the
+    application, even if they have a key."""
     optional: bool = False
-    """Lets requests without a key pass through. By default they are refused."""
+    """Whether a request without a key goes to the application, without deduplication. By default it
+    gets 400."""
     strict: bool = False
-    """Takes only keys in double quotes, as the IETF draft has them."""
+    """Whether the key must be in double quotes, as the IETF draft specifies. An unquoted key then
+    gets 400. By default, both forms are accepted as the same key."""
     stores: Callable[[int], bool] = is_last_word
-    """Whether a response with this status is stored. After another one, a retry runs again. The
-    default also leaves out a 4xx that asks for a retry in another way, as with ``Retry-After``."""
+    """Decides from a response's status whether to store the response. If it is not stored, a retry
+    runs the handler again. The default stores 2xx to 4xx, except responses that ask for a retry,
+    such as 401, 429 or a 4xx with ``Retry-After``."""
     lease: Duration = LEASE
-    """How long a handler is protected without a heartbeat."""
+    """How many seconds a request's lease lasts without a heartbeat, 30 by default. After a crash,
+    retries get 409 for up to this long."""
     ttl: Duration | None = None
-    """How long a response is kept: 24 hours by default. A later retry runs again."""
+    """How many seconds a response is stored, 24 hours by default. A later retry runs the handler
+    again."""
     wait: Duration = WAIT
-    """How long a duplicate waits for the first response before it gets 409."""
+    """How many seconds a duplicate waits for the response of a request that is still running,
+    before it gets 409. The default is 0."""
     request_limit: int = PAYLOAD_BYTES
-    """Most bytes of the body of a covered request. It is held in memory."""
+    """The maximum body size of a deduplicated request in bytes, 1 MiB by default. A larger request
+    gets 413. The body is held in memory."""
     response_limit: int = PAYLOAD_BYTES
-    """Most bytes of a body that is stored. A larger one is sent, and does not run again."""
+    """The maximum size of a stored response body in bytes. The default, 1 MiB, is also the highest
+    value. A larger response is sent but not stored, and its retry gets the error
+    ``response_not_kept`` without running the handler. With whole-request receipts, a larger success
+    is rolled back instead."""
     unstored_headers: Collection[str] = ("set-cookie",)
-    """Header fields that are not stored. A replay could bring back a login that has ended."""
+    """The response headers that are not stored, and so are missing from a replay. The default omits
+    ``Set-Cookie``, because a replay could restore a session that has ended."""
     store: Callable[[Reply], bool] | None = None
-    """Whether a response is stored, in place of ``stores``. That decides beyond the limit."""
+    """Decides from the whole response whether to store it, instead of ``stores``. For a body over
+    ``response_limit``, ``stores`` still decides."""
     strip: Callable[[Reply], Reply] | None = None
-    """Makes the stored copy of a response. If this, ``store`` or ``stores`` raises, the response is
-    sent and not kept, and the request does not run again."""
+    """Returns the version of a response to store, for example without secrets. The first client
+    still gets the original. If ``strip``, ``store`` or ``stores`` raises, the response is sent but
+    not stored, and its retry gets the error ``response_not_kept``."""
     fingerprint: Callable[[Any, bytes], str | bytes] | None = None
-    """What makes two requests the same, in place of method, target and body. It gets the ASGI scope
-    or the WSGI environ, and the body."""
+    """Returns the data that must be equal for a retry to count as the same request. Otherwise,
+    reusing the key gets 422. The function receives the ASGI scope, WSGI environ or Django request,
+    and the body. The default compares the method, path, query and body."""
     refusal: Callable[[dict[str, Any]], tuple[str, str | bytes]] | None = None
-    """The content type and the body of the middleware's own answer, from its problem document."""
+    """Customizes the middleware's own error responses, such as 409 and 422. The function receives
+    the problem details (RFC 9457) as a dict, and returns a content type and a body."""
     header: str = "Idempotency-Key"
-    """The name of the header field with the key."""
+    """The name of the request header that has the idempotency key."""
     retry_after: Duration = 1.0
-    """The longest ``Retry-After`` of the middleware's own answers."""
+    """The maximum ``Retry-After`` in the middleware's own error responses, in seconds."""
     running_limit: int | None = None
-    """Most requests that run, or wait for their record, at a time. Further ones get 503."""
+    """The maximum number of deduplicated requests that run, or wait for their lease, at a time.
+    Further requests get 503. By default there is no limit."""
     disconnect_timeout: Duration | None = None
-    """For how long after a client has disconnected an ASGI application does not see that. By
-    default, until the response is recorded or over the limit. WSGI has no such signal."""
+    """For how many seconds a client's disconnect is hidden from an ASGI application, so that the
+    handler can finish. By default it is hidden until the response is stored or exceeds
+    ``response_limit``. The option has no effect on WSGI, and cannot be combined with
+    ``receipt``."""
     fallback: bool | Fallback | Mapping[str, Any] = False
-    """Runs requests on their receipts alone while the cluster is unavailable. This option and
-    the following four need whole-request receipts."""
+    """Whether requests run without a lease while the cluster is unavailable, deduplicated only by
+    their receipts in your SQL database. By default they get 503. Pass True, a :class:`Fallback` or
+    a dict of its fields. Requires whole-request receipts."""
     transaction_limit: int | None = None
-    """The maximum number of open request transactions. Further requests queue. The default is one
-    less than the size of the pool, if that is known."""
+    """The maximum number of requests that have their SQL transaction open at a time. Further
+    requests queue. The default is the connection pool's size minus 1, if that size is known.
+    Requires whole-request receipts."""
     queue_timeout: Duration = 30.0
-    """How long a request queues for its transaction before it gets 503."""
+    """How many seconds a request queues because of ``transaction_limit`` before it gets 503.
+    Applies only to whole-request receipts."""
     rollback_on_error: bool = False
-    """Rolls back and responds with 500 if an exception handler turns an error into a success."""
+    """Whether to roll back and respond with 500 if the handler raises, and an exception handler
+    turns that into a successful response. By default the writes commit, with a warning. Requires
+    whole-request receipts."""
     isolation: str | None = None
-    """The isolation level of a request's transaction. The default is the connection's."""
+    """The isolation level of each request's SQL transaction: "read committed", "repeatable read" or
+    "serializable". The default is the connection's level. Requires whole-request receipts."""
     return_early: bool = False
-    """Sends the response before it is recorded, as in :meth:`tenure.Client.once`. Without a
-    receipt, a crash can then repeat a request whose client saw success."""
+    """Whether to send the response before the cluster has stored it, which saves the latency of one
+    commit. Without a receipt, a crash can then repeat a request whose client saw success."""
     allow_anonymous: bool = False
-    """Lets a request without a principal pass through unprotected, with or without a key. By
-    default it gets 403."""
+    """Whether a request without a principal (an authenticated user) goes to the application without
+    deduplication, even if it has a key. By default it gets 403."""
     exclude: Collection[str] = ()
-    """Paths that pass through. Each matches the whole path as the client sent it, without the
-    query. ``*`` matches any characters, including ``/``."""
+    """Patterns of paths that go straight to the application, without deduplication. A pattern must
+    match the whole path as the client sent it, without the query. ``*`` matches any characters,
+    including ``/``."""
     warn_unused_receipt: bool = True
-    """Warns, once per route, of a success whose handler has not used the request's transaction."""
+    """Whether to log a warning, once per route, if a handler succeeds without using the request's
+    SQL transaction. The receipt protects none of that handler's writes."""

@@ -38,14 +38,16 @@ Fields = list[tuple[str, str]]
 
 @dataclass(frozen=True)
 class Reply:
-    """A whole response."""
+    """A complete HTTP response, as the middleware's ``store`` and ``strip`` hooks receive it.
+    ``fields`` are the headers, as ``(name, value)`` pairs."""
 
     status: int
     fields: Fields
     body: bytes
 
     def fields_with_length(self) -> Fields:
-        """The header fields of a message with this response."""
+        """Returns the response's headers with a ``Content-Length`` for its body appended. Nothing
+        is appended for status 204 or 304."""
         length = [] if self.status in (204, 304) else [("content-length", str(len(self.body)))]
         return self.fields + length
 

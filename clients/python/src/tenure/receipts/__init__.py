@@ -1,7 +1,9 @@
-"""Receipts: the result of an action commits in the same SQL transaction as its effect.
+"""Receipts make SQL writes happen exactly once. A receipt is a row in the table ``tenure_receipts``
+that stores an action's result, and commits in the same transaction as the action's writes.
 
-:meth:`tenure.Held.transaction` writes them under a lease, and :func:`transaction` without one. This
-module also has the table's schema and its upkeep, and the interface for other database libraries.
+:meth:`tenure.Held.transaction` writes a receipt under a lease, and :func:`transaction` writes one
+without a lease. This module also creates and cleans up the table, and has the interface for other
+database libraries.
 """
 
 from __future__ import annotations
@@ -51,10 +53,19 @@ def transaction(
     join: bool | None = None,
     isolation: str | None = None,
 ) -> T:
-    """Runs ``body`` in a SQL transaction once for a scope and key, without a lease or a cluster.
-    The result commits with the transaction as a receipt, and a duplicate returns that result. A
-    concurrent duplicate waits in the database. :meth:`tenure.Held.transaction` describes the
-    options. Both use the same row, so each returns the other's result."""
+    """Calls ``body`` in a SQL transaction that commits at most once per scope and key, and returns
+    its result. It needs no lease and no Tenure cluster.
+
+    The transaction also stores the result in a *receipt*, a row of the table ``tenure_receipts``. A
+    duplicate returns that result without calling ``body``. A concurrent duplicate waits in the
+    database for up to ``wait`` seconds (5 by default), and then raises :class:`AlreadyInProgress`.
+    A duplicate with a different ``fingerprint`` raises :class:`FingerprintMismatch`.
+
+    ``db`` is a psycopg 3 or Django connection, a SQLAlchemy Engine, Connection or Session, or an
+    :class:`Adapter`. ``body`` gets the library's transaction object, and must not commit or roll
+    back. If ``body`` raises, nothing is stored. :meth:`tenure.Held.transaction` shares these
+    receipts, and describes the other options.
+    """
     name = protocol.Name(scope, key_text(key), step)
     protocol.check_name(name, fingerprint)
     codec = protocol.codec_of(body, codec, returns, Json())
@@ -79,8 +90,19 @@ async def atransaction(
     join: bool | None = None,
     isolation: str | None = None,
 ) -> T:
-    """Runs ``body`` in a transaction of an asynchronous ``db`` once for a scope and key, without a
-    lease or a cluster. A duplicate returns the stored result. See :func:`transaction`."""
+    """Awaits ``body`` in a SQL transaction that commits at most once per scope and key, and returns
+    its result. It needs no lease and no Tenure cluster.
+
+    The transaction also stores the result in a *receipt*, a row of the table ``tenure_receipts``. A
+    duplicate returns that result without calling ``body``. A concurrent duplicate waits in the
+    database for up to ``wait`` seconds (5 by default), and then raises :class:`AlreadyInProgress`.
+    A duplicate with a different ``fingerprint`` raises :class:`FingerprintMismatch`.
+
+    ``db`` is an asyncpg Pool or Connection, a psycopg 3 AsyncConnection, a SQLAlchemy AsyncEngine,
+    AsyncConnection or AsyncSession, or an :class:`AsyncAdapter`. ``body`` gets the library's
+    transaction object, and must not commit or roll back. If ``body`` raises, nothing is stored.
+    :meth:`tenure.Held.transaction` describes the other options.
+    """
     name = protocol.Name(scope, key_text(key), step)
     protocol.check_name(name, fingerprint)
     codec = protocol.codec_of(body, codec, returns, Json())
@@ -91,44 +113,65 @@ async def atransaction(
 
 
 def schema(dialect: str, *, schema: str | None = None) -> list[str]:
-    """The statements that create the table, for "postgresql", "mysql", "mariadb" or "sqlite". Run
-    them in a migration. ``schema`` names an existing schema, or a database of MySQL."""
+    """Returns the SQL statements that create the table ``tenure_receipts``, for you to run in a
+    migration. ``dialect`` is "postgresql", "mysql", "mariadb" or "sqlite". ``schema`` is an
+    existing schema (in MySQL, a database) in which to create the table."""
     found = dialect_of(dialect)
     return found.create(found.table(schema))
 
 
 def sqlalchemy_table(metadata: Any, *, schema: str | None = None) -> Any:
-    """Adds the table to a SQLAlchemy ``MetaData``, for ``create_all`` and for Alembic."""
+    """Defines the table ``tenure_receipts`` in a SQLAlchemy ``MetaData``, so that ``create_all``
+    and Alembic create it, and returns the ``Table``. ``schema`` is the database schema for the
+    table."""
     return importlib.import_module("tenure.receipts.table").define(metadata, schema)
 
 
 def sweep(db: Any, older_than: Duration, *, batch: int = 1000, schema: str | None = None) -> int:
-    """Deletes old receipts, ``batch`` in each transaction, and returns their number. Their keys can
-    then have an effect again. ``db`` is as for :meth:`tenure.Held.transaction`."""
+    """Deletes the rows of ``tenure_receipts`` that were written more than ``older_than`` seconds
+    ago, and returns how many it deleted. A later duplicate of a deleted key can repeat its writes,
+    so choose an age beyond any retry.
+
+    Each transaction deletes up to ``batch`` rows, so call this function outside a transaction.
+    ``db`` is a psycopg 3 or Django connection, a SQLAlchemy Engine, Connection or Session, or an
+    :class:`Adapter`.
+    """
     return drivers.run(db, _sweep(older_than, batch, schema))
 
 
 async def asweep(
     db: Any, older_than: Duration, *, batch: int = 1000, schema: str | None = None
 ) -> int:
-    """Deletes old receipts from an asynchronous ``db``, ``batch`` in each transaction, and returns
-    their number. Their keys can then have an effect again."""
+    """Deletes the rows of ``tenure_receipts`` that were written more than ``older_than`` seconds
+    ago, and returns how many it deleted. A later duplicate of a deleted key can repeat its writes,
+    so choose an age beyond any retry.
+
+    Each transaction deletes up to ``batch`` rows, so call this function outside a transaction.
+    ``db`` is an asyncpg Pool or Connection, a psycopg 3 AsyncConnection, one of SQLAlchemy's
+    asyncio classes, or an :class:`AsyncAdapter`.
+    """
     return await drivers.arun(db, _sweep(older_than, batch, schema))
 
 
 def check_adapter(db: Any, other: Any = None, *, schema: str | None = None) -> None:
-    """Tests an :class:`Adapter`, and raises AssertionError with the first case that it fails.
+    """Runs a conformance test of your :class:`Adapter` ``db`` against its real database, and raises
+    AssertionError for the first check that fails.
 
-    It needs the table of receipts, and no cluster. Some cases use a second connection, from another
-    thread: pass an adapter for it as ``other``, unless ``db`` has a pool. One case nests two
-    transactions, so a blocking pool needs two connections or a timeout.
+    The table ``tenure_receipts`` must exist, and no cluster is needed. Some checks use a second
+    connection from another thread: pass an adapter for it as ``other``, unless ``db`` has a pool.
+    One check nests two transactions, so a blocking pool needs two connections or a timeout.
     """
     contract.check(db, db if other is None else other, schema)
 
 
 async def acheck_adapter(db: Any, other: Any = None, *, schema: str | None = None) -> None:
-    """Tests an :class:`AsyncAdapter`, and raises AssertionError with the first case that it fails.
-    :func:`check_adapter` describes the table and the connections that the test needs."""
+    """Runs a conformance test of your :class:`AsyncAdapter` ``db`` against its real database, and
+    raises AssertionError for the first check that fails.
+
+    The table ``tenure_receipts`` must exist, and no cluster is needed. Some checks use a second
+    connection: pass an adapter for it as ``other``, unless ``db`` has a pool of at least two
+    connections.
+    """
     await contract.acheck(db, db if other is None else other, schema)
 
 

@@ -10,36 +10,50 @@ from typing import Any, Callable, TypeVar, Union
 T = TypeVar("T")
 
 Rows = Union[Sequence[Any], int]
-"""Rows as sequences or mappings. For a statement without a result set: ``[]``, or the number of
-affected rows, which saves two statements on MySQL."""
+"""What an adapter's ``query`` returns: the result rows, as sequences or mappings. For a statement
+without a result set, return ``[]``, or the number of affected rows, which saves two statements on
+MySQL."""
 
 
 class CommitHook(ABC):
-    """Learns how a joined transaction ends. Only the first call counts, and dropping the hook
-    counts as a rollback."""
+    """The callback object that :meth:`Adapter.watch` receives. The adapter calls it to tell Tenure
+    whether the application's own transaction, in which a receipt was written, committed or rolled
+    back. Only the first call counts, and a hook that is garbage collected without a call counts as
+    a rollback."""
 
     @abstractmethod
     def committed(self, connection: Any) -> None:
-        """The hook passes ``connection`` to ``query``, to confirm the commit with a read."""
+        """Call this method after the application's transaction has committed, so that Tenure can
+        complete the record. Tenure passes ``connection`` to the adapter's ``query`` as ``tx``, to
+        confirm the commit by reading the receipt."""
 
     @abstractmethod
     def rolled_back(self) -> None:
-        """The transaction, or a savepoint around the receipt, was rolled back."""
+        """Call this method after the application's transaction, or a savepoint around the receipt,
+        was rolled back. Tenure then does not store the action's result, so the action can run
+        again."""
 
 
 class _Common:
+    """The settings and hooks that :class:`Adapter` and :class:`AsyncAdapter` share: the SQL
+    dialect, the parameter style and the error codes of a database library."""
+
     dialect: str
-    """ "postgresql", "mysql", "mariadb" or "sqlite"."""
+    """The SQL dialect, which a subclass must set: "postgresql", "mysql", "mariadb" or "sqlite"."""
     placeholder = "%s"
-    """How the library writes a parameter. ``{}`` is its number from 1, as in ``"${}"``."""
+    """The library's parameter placeholder, "%s" by default. ``{}`` stands for the parameter's
+    number, from 1, so ``"${}"`` gives ``$1``."""
 
     def error_code(self, error: BaseException) -> str | int | None:
-        """The SQLSTATE, or MySQL's error number. Override this if the library has it neither as
-        ``sqlstate``, nor as ``pgcode``, nor as the first argument of the error or of its cause."""
+        """Returns the SQLSTATE or MySQL error number of a database exception, from which Tenure
+        recognizes lock timeouts and similar failures. The default returns None, and Tenure then
+        looks at ``sqlstate``, ``pgcode`` and the first argument of the exception and of its cause.
+        Override this method if your library has the code elsewhere."""
         return None
 
     def escape(self, name: str) -> str:
-        """Escapes a quoted table name, so that the library finds no placeholder in it."""
+        """Escapes an already quoted table name, so that the database library does not take any part
+        of it for a parameter placeholder. The default doubles ``%`` if ``placeholder`` is "%s"."""
         return name.replace("%", "%%") if self.placeholder == "%s" else name
 
     def _takes_isolation(self, level: str) -> bool:
@@ -52,52 +66,74 @@ class _Common:
 
 
 class Adapter(_Common, ABC):
-    """Lets receipts use a blocking library. Test it with :func:`tenure.receipts.check_adapter`."""
+    """The base class for using receipts (exactly-once SQL transactions) with a synchronous database
+    library that Tenure does not support itself. Set ``dialect``, implement :meth:`transaction` and
+    :meth:`query`, and pass an instance as ``db``. Test it with
+    :func:`tenure.receipts.check_adapter`."""
 
     @abstractmethod
     def transaction(self, fn: Callable[[Any], T]) -> T:
-        """Calls ``fn(tx)`` once in a new transaction. Commits if it returns, and rolls back if it
-        raises. ``tx`` is the library's own object, which the body gets too.
+        """Calls ``fn(tx)`` exactly once in a new database transaction, and returns its result.
+        Commit if ``fn`` returns. If it raises, roll back and raise the exception again. ``tx`` is
+        your library's transaction object or cursor, which Tenure passes to :meth:`query` and to the
+        application's function.
 
-        If the library would only nest a savepoint, raise, or implement :meth:`in_transaction`."""
+        If a transaction is already open, and your library would only create a savepoint, either
+        raise an exception or implement :meth:`in_transaction`.
+        """
 
     @abstractmethod
     def query(self, tx: Any, sql: str, values: Sequence[Any]) -> Rows:
-        """Runs one statement. Values are strings or None; on SQLite also bytes."""
+        """Executes one SQL statement in the transaction ``tx``, with ``values`` as its parameters.
+        Returns the result rows. Without a result set, return ``[]`` or the number of affected rows.
+        The values are strings or None, and on SQLite also bytes."""
 
     def in_transaction(self) -> bool:
-        """Whether the caller has a transaction open that a receipt can join. If so,
-        :meth:`transaction` must use a savepoint, and :meth:`watch` must be implemented. If the
-        rollback to that savepoint fails, raise its error, and keep the caller from committing."""
+        """Returns whether the application already has a transaction open, in which the receipt
+        should be written. The default is False.
+
+        If you return True, implement :meth:`watch`, and make :meth:`transaction` use a savepoint.
+        If the rollback to that savepoint fails, raise its error, and prevent the application from
+        committing.
+        """
         return False
 
     def watch(self, hook: CommitHook) -> None:
-        """Tells the hook how the caller's transaction ends."""
+        """Registers ``hook`` with the application's open transaction: call ``hook.committed`` after
+        it commits, or ``hook.rolled_back`` after it rolls back. Implement this method if
+        :meth:`in_transaction` can return True. The default raises NotImplementedError."""
         raise NotImplementedError
 
     def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
-        """Runs the user's function. An ORM flushes its pending writes after it."""
+        """Calls the application's function ``body`` with the transaction ``tx``, and returns its
+        result. Override this method to flush an ORM's pending writes afterwards."""
         return body(tx)
 
 
 class AsyncAdapter(_Common, ABC):
-    """Lets receipts use an asyncio database library. Test your adapter with
-    :func:`tenure.receipts.acheck_adapter`. Unlike :class:`Adapter`, an asynchronous adapter cannot
-    join a caller's transaction."""
+    """The base class for using receipts (exactly-once SQL transactions) with an asyncio database
+    library that Tenure does not support itself. Set ``dialect``, implement :meth:`transaction` and
+    :meth:`query`, and pass an instance as ``db``. Test it with
+    :func:`tenure.receipts.acheck_adapter`. An asynchronous adapter cannot join a transaction that
+    the application has opened."""
 
     @abstractmethod
     async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
-        """Awaits ``fn(tx)`` once in a new transaction, and returns its result. Commits if ``fn``
-        returns, and rolls back if it raises. ``tx`` is the library's own transaction object."""
+        """Awaits ``fn(tx)`` exactly once in a new database transaction, and returns its result.
+        Commit if ``fn`` returns. If it raises, roll back and raise the exception again. ``tx`` is
+        your library's transaction object, which Tenure passes to :meth:`query` and to the
+        application's function."""
 
     @abstractmethod
     async def query(self, tx: Any, sql: str, values: Sequence[Any]) -> Rows:
-        """Runs one statement in ``tx``, and returns its rows. Values are strings or None; on SQLite
-        also bytes."""
+        """Executes one SQL statement in the transaction ``tx``, with ``values`` as its parameters.
+        Returns the result rows. Without a result set, return ``[]`` or the number of affected rows.
+        The values are strings or None, and on SQLite also bytes."""
 
     async def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
-        """Runs the user's function, and returns its result. Override this method to flush an ORM's
-        pending writes afterwards."""
+        """Calls the application's function ``body`` with the transaction ``tx``, awaits it if
+        necessary, and returns its result. Override this method to flush an ORM's pending writes
+        afterwards."""
         return await awaited(body(tx))
 
 

@@ -87,7 +87,9 @@ def note_savepoint(tx: object) -> Callable[[], None]:
 
 
 def keep_writes() -> None:
-    """Commits the writes of this request even if its response is a 4xx, as for a count of failed
-    logins. Outside of a whole-request receipt, this does nothing."""
+    """Makes the current HTTP request commit its database writes even if it responds with a 4xx, for
+    example to count a failed login. By default, a middleware that runs the handler in a SQL
+    transaction (a whole-request receipt) rolls the writes back after a 4xx. A 5xx still rolls back.
+    Outside such a handler, the call does nothing."""
     if (request := open_request()) is not None:
         request.keeps_writes = True

@@ -66,31 +66,35 @@ Item = TypeVar("Item")
 
 
 class AsyncClient(Settings):
-    """A client of one cluster, for asyncio. Make one and share it in the process.
+    """A client of one cluster, for asyncio. It runs actions once per key, and provides leases and
+    locks. Create one client, and share it within the process.
 
-    ``endpoints`` are addresses (``host:port``) of some nodes, either their HTTP or their RPC ports,
-    or of a gateway (``https://…``). The default is the environment variable TENURE_ENDPOINTS.
-    ``timeout`` limits a call with all its retries, not counting a ``wait``. ``holder`` is the
-    leases' display name. ``send_timeout`` limits the wait for the answer to one send, and
-    ``dial_timeout`` the time to open a connection. ``cluster_id`` is the id of the cluster. The
-    default is the cluster of the first node that is reached. The client sends its requests directly
-    to the leader when it knows the leader's address, unless ``follow_leader`` is false. ``codec``
-    turns the results of :meth:`once` into payloads. The default is JSON. ``record_within`` is how
-    long the client goes on trying to record a result.
+    Durations are seconds or timedeltas. The constructor's arguments are:
 
-    A result that does not decode to an equal value is logged, and counted in
-    :attr:`read_back_failures`. With ``strict_results``, it raises :class:`ResultNotSerializable`.
-
-    With ``region`` (or TENURE_REGION), calls go to the nearest endpoint of this region. It answers
-    duplicates by itself, and other commands sooner than a far leader.
-
-    ``observer`` is called with each :class:`Event` of :meth:`once` and :meth:`lease`, for the
-    metrics of a service. It is called where they happen, in any thread, and must not block.
-
-    ``ca`` is the path of a PEM file with the certificates to trust. ``credential`` is a text of the
-    form ``tnr_ID_SECRET``, or ``credential_file`` is a file with it. The defaults are TENURE_CA,
-    TENURE_CREDENTIAL and TENURE_CREDENTIAL_FILE. With any of them, the client speaks TLS. ``tls``
-    is for all that these cannot express.
+    - ``endpoints``: the ``host:port`` addresses of some nodes (HTTP or RPC ports), or the
+      ``https://`` URL of a gateway. The default is the environment variable TENURE_ENDPOINTS.
+    - ``timeout``: the limit for a call with all its retries, not counting its ``wait``. The default
+      is 10 seconds. Most methods can override it. A call that exceeds it raises
+      :class:`OutcomeUnknown` if its command may have committed, and otherwise :class:`Unavailable`.
+    - ``send_timeout`` and ``dial_timeout``: the limits for one response (4 seconds) and for opening
+      a connection (1 second).
+    - ``holder``: the display name on this client's leases. The default is ``hostname:pid``.
+    - ``cluster_id``: the ID of the only cluster to use. The default is the first one reached.
+    - ``follow_leader``: whether to send requests directly to the leader, even if it is not among
+      the endpoints. The default is true.
+    - ``region`` (or TENURE_REGION): sends calls to the nearest endpoint in this region, which
+      serves duplicates without a round trip to the leader.
+    - ``codec``: serializes the results of :meth:`once`. The default is JSON.
+    - ``strict_results``: raises :class:`ResultNotSerializable` for a result that does not decode to
+      an equal value. By default, that is logged and counted in :attr:`read_back_failures`.
+    - ``record_within``: how long to retry storing a result in the background (5 minutes).
+    - ``close_timeout``: how long closing waits for lock blocks and cleanup requests (3 seconds).
+    - ``observer``: a callback that gets an :class:`Event` for metrics from :meth:`once` and
+      :meth:`lease`. It may run in any thread, and must not block.
+    - ``ca`` (or TENURE_CA): the path of a PEM file with the certificates to trust.
+    - ``credential`` (or TENURE_CREDENTIAL): a secret of the form ``tnr_ID_SECRET``.
+      ``credential_file`` (or TENURE_CREDENTIAL_FILE) is the path of a file that contains it.
+    - ``tls``: a custom SSL context. With ``tls``, a CA or a credential, the client uses TLS.
     """
 
     _connect: Callable[..., Connections] = Connections
@@ -106,9 +110,10 @@ class AsyncClient(Settings):
         return found
 
     async def aclose(self) -> None:
-        """Cancels the calls that wait for a lock, and closes the connections. Waits for results
-        that are not recorded yet, and up to ``close_timeout`` for running lock blocks and cleanups.
-        It takes no new lock meanwhile. Afterwards, the client can be used again."""
+        """Closes the client's connections, after waiting until the results of finished actions are
+        stored. Calls that are waiting for a lock raise :class:`Unavailable`, and so do new ``lock``
+        calls meanwhile. Running lock blocks and cleanup requests get up to ``close_timeout`` (3
+        seconds by default) to finish. The client can be used again afterwards."""
         connections = self._connections()
         with self._keeper.closing() as until:
             await connections.drive(self._keeper.wait_for_locks(until))
@@ -116,8 +121,9 @@ class AsyncClient(Settings):
             await connections.drive(self._keeper.drain(until))
 
     async def shutdown(self) -> None:
-        """Closes the client for good: a later ``lock``, ``lease`` or ``once`` raises
-        :class:`Unavailable`. Cancels lock waiters, and waits for results that are not recorded."""
+        """Closes the client permanently, after waiting until the results of finished actions are
+        stored. Calls that are waiting for a lock raise :class:`Unavailable`, and so does any later
+        ``lock``, ``lease`` or ``once``."""
         with self._keeper.closing():
             try:
                 await self.aclose()
@@ -143,11 +149,19 @@ class AsyncClient(Settings):
         attempt: str | None = None,
         timeout: Duration | None = None,
     ) -> AcquireOutcome:
-        """Acquires a record. Waits up to ``wait`` seconds, at most 24 hours, if another attempt
-        holds it.
+        """Requests the lease on a record. This low-level call sends no heartbeats, so prefer
+        :meth:`once` or :meth:`lease`.
 
-        All sends of the call carry the same attempt. It is a new one unless ``attempt`` is given:
-        the attempt of an :class:`OutcomeUnknown`, or one that was stored before.
+        Returns :class:`Acquired` if the caller now holds the lease, and :class:`Replay` with the
+        stored result if the action has already completed. Returns :class:`InProgress` if another
+        caller still holds the lease after ``wait`` seconds (by default 0, and at most 24 hours).
+        Raises :class:`FingerprintMismatch` if the record was completed with a different
+        ``fingerprint`` (a hash of the request).
+
+        ``lease`` is how long the lease lasts (30 seconds by default), and ``ttl`` is how long the
+        record is stored (24 hours by default). ``attempt`` is the attempt ID, which is random by
+        default. Pass the ID of an earlier call, such as ``OutcomeUnknown.attempt``, to get that
+        call's lease back.
         """
         command = Acquire(
             scope, key, lease, ttl, fingerprint=fingerprint, attempt=attempt or new_attempt()
@@ -168,8 +182,14 @@ class AsyncClient(Settings):
         ttl: Duration | None = None,
         timeout: Duration | None = None,
     ) -> Completed:
-        """Completes a record with the result of its action. When this returns, a majority has it on
-        disk."""
+        """Stores ``payload`` as the result of a record's action, and ends the lease. When the call
+        returns, a majority of the nodes have the result on disk, and duplicates get it for ``ttl``
+        seconds (by default, the TTL of the acquire).
+
+        ``token`` is the fencing token from the acquire. Raises :class:`LeaseLost` if it no longer
+        holds the record, and :class:`PayloadTooLarge` for a payload over 1 MiB. Repeating the call
+        is safe, and leaves the first result in place.
+        """
         command = Complete(scope, key, token, payload, ttl)
         call = operations.complete(self._cluster, command, self._cluster.limits(timeout))
         return await self._connections().drive(call)
@@ -177,8 +197,9 @@ class AsyncClient(Settings):
     async def release(
         self, scope: str, key: Key, token: int, *, timeout: Duration | None = None
     ) -> Released:
-        """Deletes a record that has no result. The next caller can acquire it, and does not learn
-        of this holder."""
+        """Ends a lease by deleting its record, without storing a result. The next caller runs the
+        action as if it were the first, so release only if the action had no side effect. Raises
+        :class:`LeaseLost` if the fencing token ``token`` no longer holds the record."""
         command = Release(scope, key, token)
         call = operations.release(self._cluster, command, self._cluster.limits(timeout))
         return await self._connections().drive(call)
@@ -186,8 +207,13 @@ class AsyncClient(Settings):
     async def abandon(
         self, scope: str, key: Key, token: int, *, timeout: Duration | None = None
     ) -> Abandoned:
-        """Ends a lease at once, and leaves the record. The next holder sees ``took_over``; in a
-        manual scope, an operator must act. A cluster below version 5 refuses it."""
+        """Ends a lease at once without a result, but leaves the record, so that the next holder
+        sees in ``took_over`` that the action may have run. In a manual scope, which forbids
+        takeovers, an operator must resolve the record first.
+
+        Raises :class:`LeaseLost` if the fencing token ``token`` no longer holds the record, and
+        :class:`Refused` if the cluster version is below 5.
+        """
         command = Abandon(scope, key, token)
         call = operations.abandon(self._cluster, command, self._cluster.limits(timeout))
         return await self._connections().drive(call)
@@ -201,8 +227,9 @@ class AsyncClient(Settings):
         *,
         timeout: Duration | None = None,
     ) -> Extended:
-        """Extends the lease to at least ``lease`` seconds from now. This is the holder's
-        heartbeat."""
+        """Sends one heartbeat, which extends a lease to at least ``lease`` seconds from now. It
+        never shortens the lease. Raises :class:`LeaseLost` if the fencing token ``token`` no longer
+        holds the record."""
         command = Extend(scope, key, token, lease)
         call = operations.extend(self._cluster, command, self._cluster.limits(timeout))
         return await self._connections().drive(call)
@@ -210,20 +237,25 @@ class AsyncClient(Settings):
     async def get(
         self, scope: str, key: Key, *, stale: bool = False, timeout: Duration | None = None
     ) -> Record:
-        """Reads a record. With ``stale``, any node may answer, and the answer may be out of
-        date."""
+        """Reads a record without acquiring it. Returns :class:`RecordInProgress`,
+        :class:`RecordComplete` or :class:`Absent`. The read is linearizable by default. With
+        ``stale=True``, any node may respond from its own state, which may be out of date."""
         call = operations.get(self._cluster, scope, key, stale, self._cluster.limits(timeout))
         return await self._connections().drive(call)
 
     async def wait(
         self, scope: str, key: Key, wait: Duration, *, timeout: Duration | None = None
     ) -> Waited:
-        """Waits up to ``wait`` seconds until a record is COMPLETE, absent, or its lease expired."""
+        """Waits up to ``wait`` seconds for the holder of a record to finish, without acquiring the
+        record. Returns :class:`Replay` with the result if the record is complete, :class:`Absent`
+        if there is no record, :class:`LeaseExpired` if the holder's lease has expired, and
+        :class:`TimedOut` if the record is still in progress."""
         call = operations.wait(self._cluster, scope, key, self._cluster.limits(timeout, wait))
         return await self._connections().drive(call)
 
     async def purge(self, limit: int | None = None, *, timeout: Duration | None = None) -> Purged:
-        """Deletes purgeable records. The nodes also do this by themselves."""
+        """Deletes up to ``limit`` expired records (1000 by default), in any scope. The cluster also
+        does this automatically, so applications rarely need this call."""
         return await self._connections().drive(
             operations.purge(self._cluster, limit, self._cluster.limits(timeout))
         )
@@ -238,10 +270,13 @@ class AsyncClient(Settings):
         page_size: int = 100,
         timeout: Duration | None = None,
     ) -> AsyncIterator[Listed]:
-        """Yields the records of a scope in the order of their keys, or those of all scopes. They
-        may be out of date. Pages are read as they are needed, each within ``timeout``.
+        """Yields the records of ``scope`` in key order, or those of all scopes if ``scope`` is
+        None. The records have no payloads, and may be out of date. They are fetched lazily,
+        ``page_size`` at a time, and ``timeout`` applies to each page.
 
-        ``prefix`` is for one scope. ``older_than`` is for all scopes, and counts from the acquire.
+        ``state`` filters by state. ``prefix`` filters by key prefix, and requires a scope.
+        ``older_than`` selects records that were acquired at least that many seconds ago, and
+        requires ``scope=None``.
         """
         query: dict[str, str | int | None] = {
             "prefix": prefix,
@@ -258,7 +293,8 @@ class AsyncClient(Settings):
                 return
 
     async def cluster(self, *, timeout: Duration | None = None) -> ClusterStatus:
-        """The members and the leader, as the answering node sees them. It needs no quorum."""
+        """Returns the cluster's members and leader, as the responding node sees them. The call
+        works even if the cluster has no quorum."""
         call = operations.status(self._cluster, self._cluster.limits(timeout))
         return await self._connections().drive(call)
 
@@ -272,12 +308,15 @@ class AsyncClient(Settings):
         in_progress: Literal["keep", "delete"] = "keep",
         timeout: Duration | None = None,
     ) -> Erased:
-        """Deletes records before their time, so that their actions may run again. Give exactly one
-        of ``key``, ``prefix`` and ``all_keys``. A large erase takes several requests, each within
-        ``timeout``. What is acquired meanwhile stays.
+        """Deletes records of ``scope`` before their TTL expires, so their actions can run again.
+        Pass exactly one of ``key``, ``prefix`` and ``all_keys``.
 
-        After :class:`OutcomeUnknown`, any part may be erased. Another call also erases the results
-        of actions that have run again since.
+        Records that are in progress are skipped, unless ``in_progress`` is "delete", which also
+        ends their holders' leases. Records that are acquired during the erase are not deleted. A
+        large erase takes several requests, and ``timeout`` applies to each.
+
+        After :class:`OutcomeUnknown`, any part of the records may have been deleted. Repeating the
+        call also deletes the results of actions that have run again since.
         """
         which = {
             "key": None if key is None else key_text(key),
@@ -291,8 +330,9 @@ class AsyncClient(Settings):
     async def batch(
         self, commands: Sequence[Command], *, timeout: Duration | None = None
     ) -> builtins.list[Answer | TenureError]:
-        """Runs independent commands in one request. Returns a result or an error for each, in
-        order."""
+        """Sends up to 128 independent commands in one request. The batch is not a transaction: each
+        command succeeds or fails by itself. Returns a list with each command's response or error,
+        in order. Raises only if the request as a whole fails."""
         call = operations.batch(self._cluster, commands, self._cluster.limits(timeout))
         return await self._connections().drive(call)
 
@@ -309,16 +349,25 @@ class AsyncClient(Settings):
         on_error: Ending | None = None,
         timeout: Duration | None = None,
     ) -> Entering:
-        """Acquires a record for a ``with`` block, which sends heartbeats and ends the lease at
-        its end.
+        """Acquires the lease on a record, for use as a context manager. Inside the block, the
+        client extends the lease with heartbeats. Call the lease's ``complete`` there to store a
+        result: a normal exit without a result deletes the record.
 
-        No heartbeat is sent outside of the block: a lease without one runs out after ``lease``
-        seconds. ``attempt`` is the caller's id for this try. A caller that has stored it, and comes
-        back with it after a crash, gets its own lease again. ``ttl`` and ``on_error`` are as for
-        :meth:`once`.
+        Raises :class:`AlreadyComplete`, with the stored result, if the action has already
+        completed. Raises :class:`AlreadyInProgress` if another caller still holds the lease after
+        ``wait`` seconds (0 by default), :class:`FingerprintMismatch` if the record was completed
+        with a different ``fingerprint``, and :class:`LeaseLost` if the lease was lost right after
+        it was granted.
 
-        Raises :class:`AlreadyComplete` or :class:`AlreadyInProgress` if the record cannot be
-        acquired, and :class:`LeaseLost` if it was acquired but lost again at once.
+        - ``lease``: how long the lease lasts without a heartbeat. The default is 30 seconds. No
+          heartbeats are sent outside the block.
+        - ``ttl``: how long the result is stored. The default is 24 hours.
+        - ``attempt``: an ID for this try. A caller that saves the ID, and passes it again after a
+          crash, gets its own lease back.
+        - ``on_error``: what happens if the block raises. "release" deletes the record, "abandon"
+          ends the lease so that the next holder sees ``may_have_run``, and "keep" lets the lease
+          expire. The default is to release, unless an earlier run may have had its side effect, or
+          the scope's takeover policy is manual.
         """
         given = Given(lease=lease, ttl=ttl, wait=wait, timeout=timeout, on_error=on_error)
         options = self._options(given)
@@ -344,17 +393,20 @@ class AsyncClient(Settings):
         max_hold: Duration | None = None,
         wait_through_outage: bool = False,
     ) -> AbstractAsyncContextManager[AsyncLock]:
-        """Holds a lock during a ``with`` block. It is not reentrant.
+        """Returns a context manager that holds a distributed lock during its block. The lock is not
+        reentrant.
 
-        Entering the block waits in FIFO order, by default forever. After ``timeout`` seconds it
-        raises :class:`AlreadyInProgress`; 0 is a try-lock. With ``limit``, up to 256 callers hold
-        the lock at a time, as a semaphore. ``holder`` is what :meth:`holders` reports.
+        Entering the block waits for the lock in FIFO order, by default forever. After ``timeout``
+        seconds, it raises :class:`AlreadyInProgress`, so 0 is a try-lock. If the cluster is
+        unreachable, it raises :class:`Unavailable` or :class:`OutcomeUnknown`, unless
+        ``wait_through_outage`` makes it keep waiting until ``timeout``.
 
-        In an outage, the wait raises :class:`Unavailable` or :class:`OutcomeUnknown`. With
-        ``wait_through_outage``, it continues until ``timeout``.
+        Leaving the block releases the lock, also after an exception. It raises :class:`LeaseLost`
+        if the lock was lost, or was held for longer than ``max_hold`` seconds.
 
-        The lock is released when the block ends, also after an exception. If the lock was lost, or
-        held for longer than ``max_hold`` seconds, the block raises :class:`LeaseLost`.
+        A ``limit`` from 2 to 256 makes the lock a semaphore with that many holders. ``lease`` is
+        how long a crashed holder blocks the lock (30 seconds by default). ``holder`` is the display
+        name that :meth:`holders` reports.
         """
         locking = Locking(
             self._keeper, scope, key, timeout, limit, lease, holder, max_hold, wait_through_outage
@@ -362,8 +414,10 @@ class AsyncClient(Settings):
         return locked(locking, self._connections)
 
     async def holders(self, scope: str, key: Key) -> AsyncIterator[Holder | None]:
-        """Yields the current holder of a lock or None, and then each change. It may skip a holder
-        that came and went. Raises :class:`Unavailable` if the cluster cannot be reached."""
+        """Watches a lock, for example to follow a leader election. Yields the current holder, or
+        None if the lock is free, and then waits and yields again on each change, forever. A
+        short-lived holder may be missed. Raises :class:`Unavailable` if the cluster is
+        unreachable."""
         watch = HolderWatch(self._cluster, scope, key)
         while True:
             yield await self._connections().drive(watch.next())
@@ -432,45 +486,61 @@ class AsyncClient(Settings):
         join: bool | None = None,
         return_early: bool = False,
     ) -> Any:
-        """Runs ``fn`` once for a scope and key. Duplicates get what it returned.
+        """Runs ``fn`` unless it has already completed for this scope and key, and stores its
+        result. Later calls with the same scope and key get the stored result instead.
 
-        With ``fn``, this runs it if necessary, and returns :class:`Ran` or :class:`Replayed`.
-        Without ``fn``, this returns a decorator. The decorated function returns the value itself,
-        and ``key``, ``fingerprint`` and ``attempt`` may be functions of its arguments.
+        With ``fn``, the call returns :class:`Ran` or :class:`Replayed`, whose ``value`` is the
+        result. Without ``fn``, it returns a decorator. The decorated function returns the result
+        itself, and ``key``, ``fingerprint`` and ``attempt`` may be functions of its arguments.
 
-        The call acquires the record, and waits up to ``wait`` seconds for the result of another
-        holder: by default not at all, and at most 24 hours. It sends heartbeats at a third of the
-        lease while ``fn`` runs. Then it completes the record with the returned value, encoded by
-        ``codec``. The default codec takes the type of the value from ``returns``, or else from the
-        annotation of ``fn``. ``shrink`` makes a smaller value from a result over the limit.
+        The client holds a lease while ``fn`` runs, and extends it with heartbeats. ``fn`` can still
+        run twice, if its process crashes or is paused for longer than the lease. The second run
+        then sees ``current_lease().may_have_run``.
 
-        ``ttl`` is how long the result is kept, from its completion: 24 hours by default. A retry
-        that comes later finds no record, and runs ``fn`` again. So choose a ttl that is longer than
-        any retry may take. Until the completion, it counts from the acquire. When it and the lease
-        have passed, a holder that died is forgotten, and ``may_have_run`` is false. ``attempt`` is
-        as for :meth:`lease`.
+        If ``fn`` raises, the exception propagates, nothing is stored, and the next caller runs
+        ``fn`` again. By default the record is deleted. After a cancellation, an interrupt or a
+        takeover, and in a manual scope (one where an operator resolves expired leases), the lease
+        is abandoned instead, so the next holder sees ``may_have_run``. After :class:`Unsure`, or if
+        ``fn`` may still be running in a thread, the lease is left to expire.
 
-        If ``fn`` raises, the lease ends and the error is raised again. The record is released,
-        unless an action may have had its effect: then it is abandoned, and the next holder sees
-        ``took_over``. That is so after a cancellation or an interrupt, after a takeover, and in a
-        manual scope. ``on_error`` chooses the ending for errors of ``fn`` itself. After
-        :class:`Unsure`, or if ``fn`` may go on in a thread, the lease is kept until it runs out.
+        Raises :class:`AlreadyInProgress` if another caller is running the action,
+        :class:`FingerprintMismatch` if the key was used for a different request, and
+        :class:`NoResult` if an earlier result cannot be returned. Raises :class:`NotRecorded`,
+        which has the value, if ``fn`` returned but its result could not be stored in time. The
+        client then retries in the background, as it does if the caller is cancelled after ``fn``
+        returns.
 
-        After ``max_hold`` seconds of ``fn``, the lease counts as lost and its heartbeats stop, so
-        that a hung ``fn`` does not block the key forever. With asyncio, ``fn`` is cancelled then,
-        or at an earlier loss. A result that still comes is stored, unless the key was taken over.
+        Durations are seconds or timedeltas. The options are:
 
-        Inside a whole-request receipt, ``join=True`` completes the record only after the request
-        commits, and ``join=False`` completes it at once. The default is the latter, with a warning.
-
-        If the complete fails, :class:`NotRecorded` carries the value. The client goes on recording
-        it in the background, as it does if the caller is cancelled after ``fn`` has returned.
-
-        With ``return_early``, the call returns before its result is recorded, which saves one
-        commit. A crash can then repeat an action whose caller saw success, and other clients can
-        briefly see it in progress. A later failure is logged, and counted in
-        :attr:`early_return_failures`. The call still waits in a manual scope, with ``shrink``, if
-        little of its lease is left, and while completes fail or are backed up.
+        - ``wait``: how long to wait for another caller's result. The default is 0, and the maximum
+          is 24 hours.
+        - ``lease``: how long the lease lasts without a heartbeat. The default is 30 seconds.
+        - ``ttl``: how long the result is stored. The default is 24 hours. A later retry runs ``fn``
+          again, so choose a TTL longer than any retry. Until completion, the TTL counts from the
+          acquire: once the TTL and the lease have expired, a crashed run is forgotten, and
+          ``may_have_run`` is false.
+        - ``fingerprint``: a hash of the request, such as ``tenure.fingerprint(request)``.
+        - ``attempt``: an ID for this try. A caller that saves the ID, and passes it again after a
+          crash, gets its own lease back.
+        - ``codec`` or ``returns``: the serializer, or the result's type for the default JSON codec.
+          The type defaults to the return annotation of ``fn``.
+        - ``shrink``: a function that makes a smaller value to store, if the result is too large.
+        - ``on_error``: how the lease ends if ``fn`` raises an ordinary exception: "release" (delete
+          the record), "abandon" or "keep" (let the lease expire).
+        - ``timeout``: the limit for acquiring, and again for storing the result. It does not limit
+          ``fn``. The default is the client's ``timeout``.
+        - ``max_hold``: how long ``fn`` may run before its heartbeats stop, so that a hung ``fn``
+          cannot block the key forever. With this option, asyncio cancels ``fn`` then, or if the
+          lease is lost earlier. A late result is still stored, unless another caller has taken
+          over.
+        - ``join``: for a call inside an HTTP request that a middleware runs in a SQL transaction.
+          True stores the result only after that transaction commits, and False stores it at once.
+          The default stores it at once, and logs a warning.
+        - ``return_early``: returns before the result is stored, which saves the latency of one
+          commit. A crash can then repeat an action whose caller saw success, and other clients can
+          briefly see it in progress. A later failure is logged, and counted in
+          :attr:`early_return_failures`. The call still waits in a manual scope, with ``shrink``, if
+          little of its lease is left, and while earlier results fail to be stored or are backed up.
         """
         given = Given(
             lease=lease,
@@ -597,18 +667,24 @@ class AsyncClient(Settings):
         timeout: Duration | None = None,
         join: bool | None = None,
     ) -> Outcomes[Any]:
-        """Runs ``action`` once for each item, such as the messages of one poll of a queue.
+        """Runs ``action`` once per key for many items, such as the messages from one poll of a
+        queue. ``key`` returns an item's key. Items whose key has already completed are skipped, and
+        the requests to the cluster are batched.
 
-        The records are acquired and completed in batches. The action runs for the new items one
-        after the other, in order, also after one has failed. With ``together``, it runs once, with
-        the list of all new items, and returns None or a list with a result for each. If it raises
-        then, all of them are abandoned. Items with the same key run once. An item whose lease is
-        lost does not start.
+        The action runs for one new item at a time, in order, and a failure does not stop the later
+        items. Items with the same key run once. An item does not start if its lease was lost. With
+        ``together=True``, the action is called once with the list of all new items, and returns
+        None or a list with one result per item. If that call raises, all the items fail, and their
+        next holders see ``may_have_run``.
 
-        Returns an outcome for each item: :class:`Ran`, :class:`Replayed`, :class:`NotKept`,
-        :class:`Busy` or :class:`Failed`. Its ``committable`` is how many items from the start are
-        done. An error of ``key`` or ``fingerprint`` fails only its item. An interrupt is raised.
-        The other options are those of :meth:`once`.
+        Returns one outcome per item: :class:`Ran`, :class:`Replayed`, :class:`NotKept`,
+        :class:`Busy`, :class:`Failed` or :class:`Unrecorded`. ``committable`` on the returned
+        sequence is the number of leading items that are done. An exception from ``action``, ``key``
+        or ``fingerprint`` becomes that item's ``Failed``, but a cancellation or an interrupt
+        propagates.
+
+        ``lease`` defaults to 30 seconds, and ``ttl``, how long results are stored, to 24 hours.
+        ``fingerprint`` returns the hash of an item. :meth:`once` describes the other options.
         """
         chosen = self._codec(codec, returns, action, together)
         options = self._options(

@@ -23,8 +23,9 @@ from tenure.tasks.connections import Connections
 
 
 class AsyncLost(asyncio.Event):
-    """An asyncio event that is set when the lease is lost, and before a complete or a release is
-    sent."""
+    """The ``asyncio.Event`` behind ``AsyncLease.lost`` and ``AsyncLock.lost``, which tells an
+    action to stop. It is set when the lease is lost or may have expired, and when the holder begins
+    to complete, release or abandon the record."""
 
     def __init__(self, lease: LeaseDeadline) -> None:
         # Python 3.9 looks for an event loop here, and the action may ask from another thread.
@@ -35,18 +36,20 @@ class AsyncLost(asyncio.Event):
         return f"<AsyncLost {'set' if self.is_set() else 'unset'}>"
 
     def is_set(self) -> bool:
-        """Whether the lease counts as lost."""
+        """Returns whether the lease is lost, may have expired, or was ended by its holder."""
         return self._value or self._lease.over() is not None
 
     def set(self) -> None:
-        """Sets the event, and wakes the tasks that wait for it."""
+        """Sets the event, and wakes the tasks that wait for it. The client calls this method, from
+        any thread. It does not end the lease."""
         self._value = True
         for waiting in list(self._waiting):
             with contextlib.suppress(RuntimeError):
                 waiting.get_loop().call_soon_threadsafe(waiting.cancel)
 
     async def wait(self) -> Literal[True]:
-        """Waits until the lease counts as lost."""
+        """Waits until the lease is lost, may have expired, or was ended by its holder. Always
+        returns True."""
         while not self.is_set():
             waiting = asyncio.get_running_loop().create_future()
             self._waiting.add(waiting)
@@ -91,11 +94,13 @@ class CancelOnLoss:
 
 
 class AsyncLease(Held):
-    """A held record. Use it in an ``async with`` statement.
+    """The lease on a record, from :meth:`AsyncClient.lease`. Use it in an ``async with`` statement:
+    heartbeats extend the lease only inside the block, and continue even if the event loop is
+    blocked.
 
-    Heartbeats are sent only during the block, even if the event loop is blocked. A normal exit
-    releases the record, unless it was completed or :meth:`keep` was called. After an exception, the
-    lease ends as it does in :meth:`AsyncClient.once`.
+    Call :meth:`complete` to store a result. Otherwise, a normal exit deletes the record, unless you
+    called :meth:`keep`. After an exception, the ``on_error`` option of :meth:`AsyncClient.lease`
+    applies.
     """
 
     if TYPE_CHECKING:
@@ -135,19 +140,23 @@ class AsyncLease(Held):
         ttl: Duration | None = None,
         timeout: Duration | None = None,
     ) -> Coroutine[Any, Any, Completed]:
-        """Stores the action's result in the record, and ends the lease. If the caller is cancelled,
-        the client continues to record the result in the background. After
-        :class:`PayloadTooLarge`, complete again with a smaller payload."""
+        """Stores ``payload`` as the action's result, and ends the lease. Duplicates get the result
+        for ``ttl`` seconds (by default, the TTL of the acquire). If the caller is cancelled, the
+        client still stores the result in the background.
+
+        Raises :class:`LeaseLost` if another caller has taken over. After :class:`PayloadTooLarge`,
+        call again with a smaller payload.
+        """
         return _result(self._start(self._complete(payload, ttl, timeout)))
 
     def release(self, *, timeout: Duration | None = None) -> Awaitable[Released]:
-        """Deletes the record, so that the next caller runs the action as if it were the first. The
-        release continues if the caller is cancelled."""
+        """Ends the lease by deleting the record, so that the next caller runs the action as if it
+        were the first. The request is sent even if the caller is cancelled."""
         return cast("Awaitable[Released]", self._give_back("release", timeout))
 
     def abandon(self, *, timeout: Duration | None = None) -> Awaitable[Abandoned]:
-        """Ends the lease at once and leaves the record, so that the next holder sees
-        ``may_have_run``. The abandon continues if the caller is cancelled."""
+        """Ends the lease at once without a result, but leaves the record, so that the next holder
+        sees ``may_have_run``. The request is sent even if the caller is cancelled."""
         return cast("Awaitable[Abandoned]", self._give_back("abandon", timeout))
 
     def _give_back(self, ending: Ending, timeout: Duration | None) -> Awaitable[object]:

@@ -12,13 +12,16 @@ from tenure.tasks.lease import AsyncLease, AsyncLost, CancelOnLoss
 
 
 class AsyncLock(HeldLock):
-    """A held lock. If it is lost, its block is cancelled, and raises :class:`LeaseLost`."""
+    """A distributed lock that the caller holds, as ``async with client.lock(...)`` yields it. If
+    the lock is lost, the block is cancelled, and the ``async with`` statement raises
+    :class:`LeaseLost`."""
 
     _lease: AsyncLease
 
     @property
     def lost(self) -> AsyncLost:
-        """An event that is set when the lock is lost, before another caller can hold it."""
+        """An ``asyncio.Event`` that is set when the lock is lost or released, before another caller
+        can acquire it. Stop the protected work when it is set."""
         return self._lease.lost
 
 

@@ -20,11 +20,12 @@ from tenure.threads.signals import SignalSafe
 
 
 class Lost(threading.Event):
-    """An event that is set when the lease counts as lost, and before a complete or a release is
-    sent.
+    """The ``threading.Event`` behind ``Lease.lost`` and ``Lock.lost``, which tells an action to
+    stop. It is set when the lease is lost or may have expired, and when the holder begins to
+    complete, release or abandon the record.
 
-    It is cleared only if a complete was refused and the lease is still held. It checks the clock
-    itself, so it is right without heartbeats, too.
+    The event checks the lease's deadline itself, so it is also correct if heartbeats have stalled.
+    It is cleared again only if a complete is refused while the lease is still held.
     """
 
     def __init__(self, lease: LeaseDeadline) -> None:
@@ -32,12 +33,12 @@ class Lost(threading.Event):
         self._lease = lease
 
     def is_set(self) -> bool:
-        """Whether the lease counts as lost."""
+        """Returns whether the lease is lost, may have expired, or was ended by its holder."""
         return super().is_set() or self._lease.over() is not None
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Waits until the lease counts as lost, for at most ``timeout`` seconds. Returns whether it
-        does."""
+        """Blocks until the lease is lost or ended, or for at most ``timeout`` seconds. Returns True
+        if the lease is lost or ended, and False on a timeout."""
         until = math.inf if timeout is None else time.monotonic() + timeout
         while not self.is_set():
             left = until - time.monotonic()
@@ -48,16 +49,16 @@ class Lost(threading.Event):
 
 
 class Lease(Held, SignalSafe):
-    """A held record. Use it in a ``with`` statement.
+    """The lease on a record, as :meth:`Client.lease` returns it. Use it in a ``with`` statement:
+    heartbeats extend the lease only inside the block.
 
-    Heartbeats are sent only in the block. Without a block, the lease runs out, unless
-    :meth:`Client.extend` extends it.
+    Call :meth:`complete` to store a result. Otherwise, a normal exit deletes the record, unless you
+    called :meth:`keep`. After an exception, the ``on_error`` option of :meth:`Client.lease`
+    applies. If the cluster is unreachable on exit, the exit raises nothing, and the client retries
+    in the background, as it does for a failed ``complete``.
 
-    A normal exit releases the record, unless it was completed or :meth:`keep` was called. After an
-    exception, the lease ends as it does in :meth:`Client.once`. If that fails, the exit raises
-    nothing, and it is retried in the background. So is a complete that has failed in the block.
-    The lease belongs to the process that entered the block. If a
-    forked child leaves the block, nothing changes.
+    The lease belongs to the process that entered the block. A forked child that leaves the block
+    changes nothing.
     """
 
     if TYPE_CHECKING:
@@ -94,24 +95,28 @@ class Lease(Held, SignalSafe):
         ttl: Duration | None = None,
         timeout: Duration | None = None,
     ) -> Completed:
-        """Completes the record with the result of the action, and stops the heartbeats. From this
-        call on, the lease counts as lost.
+        """Stores ``payload`` as the action's result, and ends the lease. Duplicates get the result
+        for ``ttl`` seconds (by default, the TTL of the acquire). The event ``lost`` is set before
+        the request is sent.
 
-        After an error that cannot commit, the lease is still held. After :class:`PayloadTooLarge`,
-        complete again with a smaller payload, or the exit completes the record with a mark.
+        Raises :class:`LeaseLost` if another caller has taken over. After any other error whose
+        ``can_commit`` is false, the lease is still held. After :class:`PayloadTooLarge`, call again
+        with a smaller payload. Otherwise the record is completed without its result, and duplicates
+        of ``once`` raise :class:`ResultNotKept`.
         """
         return self._connections().drive(self._complete(payload, ttl, timeout))
 
     def release(self, *, timeout: Duration | None = None) -> Released:
-        """Deletes the record, and stops the heartbeats. From this call on, the lease counts as
-        lost. If no node answers in time, this raises, and is retried in the background."""
+        """Ends the lease by deleting the record, so that the next caller runs the action as if it
+        were the first. If no node responds in time, the call raises, and the client retries in the
+        background."""
         call = self._holding.give_back("release", self._holding.cluster.limits(timeout))
         return cast("Released", self._connections().drive(call))
 
     def abandon(self, *, timeout: Duration | None = None) -> Abandoned:
-        """Ends the lease at once and leaves the record, so that the next holder sees
-        ``may_have_run``. If no node responds in time, this raises, and is retried in the
-        background."""
+        """Ends the lease at once without a result, but leaves the record, so that the next holder
+        sees ``may_have_run``. If no node responds in time, the call raises, and the client retries
+        in the background."""
         call = self._holding.give_back("abandon", self._holding.cluster.limits(timeout))
         return cast("Abandoned", self._connections().drive(call))
 

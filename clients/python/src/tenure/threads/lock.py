@@ -19,13 +19,16 @@ if TYPE_CHECKING:
 
 
 class Lock(HeldLock):
-    """A held lock. Nothing can interrupt a thread, so call :meth:`check` or watch :attr:`lost`."""
+    """A distributed lock that the caller holds, as ``with client.lock(...)`` yields it. A thread is
+    not interrupted if the lock is lost, so call :meth:`check` or watch :attr:`lost` during long
+    work."""
 
     _lease: Lease
 
     @property
     def lost(self) -> Lost:
-        """An event that is set when the lock is lost, before another caller can hold it."""
+        """A ``threading.Event`` that is set when the lock is lost or released, before another
+        caller can acquire it. Stop the protected work when it is set."""
         return self._lease.lost
 
 
