@@ -16,7 +16,6 @@ from tenure.ending import Cause, Ending
 from tenure.errors import AlreadyInProgress, OutcomeUnknown, Unavailable
 from tenure.holding import Holding, Keeper, key_of
 from tenure.steps import Call, Send
-from tenure.withdrawal import or_withdraw
 
 
 def in_progress(answer: InProgress) -> AlreadyInProgress:
@@ -25,7 +24,7 @@ def in_progress(answer: InProgress) -> AlreadyInProgress:
     return AlreadyInProgress(answer.retry_after_ms, answer.holder, answer.token, *details)
 
 
-def hold(
+def acquire_lease(
     keeper: Keeper,
     command: Acquire,
     lease: float,
@@ -33,32 +32,13 @@ def hold(
     *,
     on_error: Ending | None = None,
     is_resumable: bool = False,
-    hides_attempt: bool = False,
-    is_bulk: bool = False,
-    codec: Codec | None = None,
-) -> Call[Holding | Replay]:
-    """As :func:`acquire_lease`, with the cleanup of :func:`or_withdraw`. ``is_resumable`` means
-    that the program has chosen the attempt."""
-    call = acquire_lease(keeper, command, lease, limits, on_error, is_resumable, is_bulk, codec)
-    if is_resumable:
-        return call
-    return or_withdraw(keeper, command, limits, call, hides_attempt=hides_attempt)
-
-
-def acquire_lease(
-    keeper: Keeper,
-    command: Acquire,
-    lease: float,
-    limits: Limits,
-    on_error: Ending | None = None,
-    is_resumable: bool = False,
     is_bulk: bool = False,
     codec: Codec | None = None,
 ) -> Call[Holding | Replay]:
     """Acquires a record for a holder that will act under the lease, which is counted from the send.
 
-    If the caller leaves before it has the grant, the grant is given back, unless the program knows
-    the attempt and so may resume it.
+    If the caller leaves before it has the grant, the grant is given back, unless
+    ``is_resumable`` says that the program has chosen the attempt, and so may resume it.
     """
     if keeper.is_shut_down:
         raise Unavailable("the client was shut down")

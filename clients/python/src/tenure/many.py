@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Generic, Optional, TypeVar, Union, overload
 
 from tenure import joining, native
-from tenure.acquiring import hold, in_progress
+from tenure.acquiring import acquire_lease, in_progress
 from tenure.answers import InProgress, Payload, Replay
 from tenure.codec import decode
 from tenure.commands import Acquire, Key, key_text
@@ -29,7 +29,7 @@ from tenure.keeper import Keeper
 from tenure.once import Options, Ran, Replayed, Result, join_or_block, why
 from tenure.receipts.request import open_request
 from tenure.steps import Call, Pause, together
-from tenure.withdrawal import withdraw
+from tenure.withdrawal import or_withdraw, withdraw
 
 T = TypeVar("T")
 
@@ -173,16 +173,12 @@ class Many:
     def _acquire(self, entry: Entry) -> Call[None]:
         lease, ttl, limits = self._options.lease, self._options.ttl, self._options.limits
         command = Acquire(self._scope, entry.key, lease, ttl, fingerprint=entry.fingerprint)
+        on_error, codec = self._options.on_error, self._options.codec
+        call = acquire_lease(
+            self._keeper, command, lease, limits, on_error=on_error, is_bulk=True, codec=codec
+        )
         try:
-            answer = yield from hold(
-                self._keeper,
-                command,
-                lease,
-                limits,
-                on_error=self._options.on_error,
-                is_bulk=True,
-                codec=self._options.codec,
-            )
+            answer = yield from or_withdraw(self._keeper, command, limits, call)
         except TenureError as error:
             # Whatever became of a send without an answer, another holder has the item now.
             seen = error.seen if isinstance(error, OutcomeUnknown) else None

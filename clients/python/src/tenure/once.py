@@ -11,7 +11,7 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Callable, Generic, Optional, TypeVar, Union
 
 from tenure import clock, joining
-from tenure.acquiring import hold
+from tenure.acquiring import acquire_lease
 from tenure.answers import Payload, Replay
 from tenure.call import Limits
 from tenure.codec import Codec, ReadBackError, decode, encode, mark
@@ -34,6 +34,7 @@ from tenure.receipts.drivers import warn_in_django_transaction
 from tenure.receipts.request import JOIN_STEP, OpenRequest, open_request
 from tenure.shape import NAME_THE_TYPE
 from tenure.steps import Call, Pause
+from tenure.withdrawal import or_withdraw
 
 T = TypeVar("T")
 
@@ -313,18 +314,21 @@ class Run:
         (scope, key, fingerprint), options = self._name, self._options
         attempt = self._attempt or new_attempt()
         command = Acquire(scope, key, options.lease, options.ttl, None, fingerprint, None, attempt)
-        limits = options.limits
-        call = hold(
-            self._keeper,
+        keeper, limits = self._keeper, options.limits
+        if limits.wait:
+            limits = limits._replace(wait=self._wait_left())
+        call = acquire_lease(
+            keeper,
             command,
             options.lease,
-            limits._replace(wait=self._wait_left()) if limits.wait else limits,
+            limits,
             on_error=options.on_error,
             is_resumable=bool(self._attempt),
-            hides_attempt=options.hides_attempt,
             codec=options.codec,
         )
-        return self._waiting(call) if limits.wait else call
+        if not self._attempt:
+            call = or_withdraw(keeper, command, limits, call, hides_attempt=options.hides_attempt)
+        return self._waiting(call) if options.limits.wait else call
 
     def _waiting(self, call: Call[T]) -> Call[T]:
         try:
