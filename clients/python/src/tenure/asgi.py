@@ -149,11 +149,9 @@ class Idempotency:
             whole = None if self._backend is None else WholeRequest(gate, self._backend, *request)
             drive = self._client._connections().drive
             admit = partial(drive, gate.admit(*request)) if whole is None else whole.admit
-            if watch is not None:
-                watch.wait(key)
+            watch.wait(key)
             admitted = await self._admitted(admit, gone)
-            if watch is not None:
-                watch.acquired(admitted)
+            watch.acquired(admitted)
             if isinstance(admitted, Reply):
                 await _answer(send, admitted)
                 return
@@ -171,8 +169,7 @@ class Idempotency:
         finally:
             if gone is not None:
                 gone.cancel()
-            if watch is not None:
-                watch.end()
+            watch.end()
 
     async def _run_with_receipt(
         self, whole: WholeRequest, holding: Holding, held: HeldBack, scope: Scope, send: Send

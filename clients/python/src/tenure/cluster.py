@@ -18,6 +18,7 @@ from tenure.errors import InvalidArgument
 from tenure.liveness import Liveness
 from tenure.route import Route
 from tenure.security import Watched
+from tenure.trace import UNWATCHED, Watch
 
 if TYPE_CHECKING:
     from tenure.opentelemetry import Telemetry
@@ -107,6 +108,10 @@ class Cluster:
         if waits > WAIT_MAX:
             raise InvalidArgument(f"must be at most {WAIT_MAX:.0f} seconds", "wait")
         return Limits(whole, self.send_timeout, waits, queues=timeout is None)
+
+    def watch(self, operation: str, scope: str, key: str) -> Watch:
+        """Begins the span of a ``once`` or a ``lock``, if the client is instrumented."""
+        return UNWATCHED if self.telemetry is None else self.telemetry.call(operation, scope, key)
 
     def warn_once(self, warning: str) -> None:
         """Logs a warning about how the program uses this client."""

@@ -17,6 +17,7 @@ from opentelemetry import context, metrics, trace
 import tenure.trace
 from tenure import errors
 from tenure.holding import Holding
+from tenure.trace import Watch
 
 if TYPE_CHECKING:
     from tenure import AsyncClient, Client
@@ -101,13 +102,13 @@ class Telemetry:
 
     def call(self, operation: str, scope: str, key: str) -> Watch:
         """Begins a ``once`` or a ``lock``."""
-        watch = Watch(self, operation, scope)
+        watch = _SpanWatch(self, operation, scope)
         watch.wait(key)
         return watch
 
     def request(self, service: str) -> Watch:
         """Begins a request of a middleware."""
-        return Watch(self, "request", service)
+        return _SpanWatch(self, "request", service)
 
     @_harmless
     def note(self, service: str, outcome: str) -> None:
@@ -125,8 +126,8 @@ def _request_key(service: str) -> str:
     return f"tenure.request.{service}"
 
 
-class Watch:
-    """The span of one call, and of its current phase. No method raises."""
+class _SpanWatch(Watch):
+    """The span of one call, and that of its current phase."""
 
     def __init__(self, telemetry: Telemetry, operation: str, scope: str) -> None:
         self._telemetry = telemetry
@@ -136,8 +137,6 @@ class Watch:
         self._token: Any = None
         self._outcome: str | None = None
         self._has_acted = self._took_over = self._has_ended = False
-        self.error: BaseException | None = None
-        """What the call raises."""
         self._begin(operation, scope)
 
     @_harmless
@@ -174,13 +173,11 @@ class Watch:
 
     @_harmless
     def wait(self, key: str) -> None:
-        """The call begins to acquire its key."""
         self._begin_phase("tenure.acquire", self._telemetry.waits)
         if self._telemetry.include_keys:
             self._span.set_attribute("tenure.key", key)
 
     def acquired(self, answer: object) -> None:
-        """The call has a lease and begins its action, or has a stored result."""
         if isinstance(answer, Holding):
             self._has_acted, self._took_over = True, answer.grant.took_over is not None
             self._begin_phase("tenure.action", self._telemetry.actions)
@@ -188,25 +185,16 @@ class Watch:
             self.acted("replayed")
 
     def acted(self, outcome: str) -> None:
-        """The action has ended, or will not run."""
         self._end_phase()
         # A response from a receipt is recorded like the handler's.
         if outcome != "ran" or self._outcome is None:
             self._outcome = outcome
 
-    def __enter__(self) -> Watch:
-        return self
-
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        self.error = self.error if error is None else error
-        self.end()
-
-    def end(self) -> None:
-        """The call has ended. It is safe to call this again."""
+    def end(self, error: BaseException | None = None) -> None:
         if not self._has_ended:
             self._has_ended = True
             self._end_phase()
-            outcome, error, self.error = self._final_outcome(), self.error, None
+            outcome = self._final_outcome(error)
             labels = {**self._labels, "tenure.outcome": outcome}
             if self._took_over:
                 labels["tenure.took_over"] = True
@@ -223,8 +211,7 @@ class Watch:
             self._span.set_status(trace.StatusCode.ERROR)
         self._span.end()
 
-    def _final_outcome(self) -> str:
-        error = self.error
+    def _final_outcome(self, error: BaseException | None) -> str:
         if error is None:
             return self._outcome or ("failed" if self._has_acted else "cancelled")
         cause = error.__cause__ if isinstance(error, errors.NotRecorded) else error

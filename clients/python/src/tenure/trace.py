@@ -1,4 +1,4 @@
-"""Finds the trace that a call is part of."""
+"""Tracing without a dependency on OpenTelemetry: a call's trace, and the hooks for its span."""
 
 from __future__ import annotations
 
@@ -8,6 +8,32 @@ from typing import Callable
 
 on_batch: Callable[[Iterable[str | None]], None] | None = None
 """Gets the traces of the calls in each batch. :mod:`tenure.opentelemetry` sets it."""
+
+
+class Watch:
+    """Receives the progress of one call or request, and ignores it. An instrumented client uses
+    the subclass in :mod:`tenure.opentelemetry`. No method raises."""
+
+    def wait(self, key: str) -> None:
+        """The call begins to acquire its key."""
+
+    def acquired(self, answer: object) -> None:
+        """The call has a lease and begins its action, or has a stored result."""
+
+    def acted(self, outcome: str) -> None:
+        """The action has ended, or will not run."""
+
+    def end(self, error: BaseException | None = None) -> None:
+        """The call has ended, and raises ``error`` if there is one. Only the first call counts."""
+
+    def __enter__(self) -> Watch:
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        self.end(error)
+
+
+UNWATCHED = Watch()
 
 
 def traceparent() -> str | None:

@@ -9,7 +9,7 @@ import io
 import weakref
 from collections.abc import Iterable, Iterator
 from http.client import responses
-from typing import TYPE_CHECKING, Any, Callable
+from typing import Any, Callable
 from urllib.parse import quote
 
 from tenure.ending import Cause
@@ -22,9 +22,6 @@ from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Fields, Reply
 from tenure.threads.client import Client
 from tenure.threads.lease import Lease
-
-if TYPE_CHECKING:
-    from tenure.opentelemetry import Watch
 
 __all__ = ["Idempotency", "Options", "Reply"]
 
@@ -84,39 +81,34 @@ class Idempotency:
         start: Start,
         principal: Principal,
         read: Callable[[Environ], bytes],
-        watch: Watch | None = None,
     ) -> Iterable[bytes]:
         gate, method = self._gate, environ["REQUEST_METHOD"]
-        if watch is None and (watch := gate.watch()) is not None:
-            with watch:
-                return self._serve(app, environ, start, principal, read, watch)
-        try:
-            key, scope = gate.key(environ.get(self._header)), gate.scope(principal)
-            body, kind = read(environ), environ.get("CONTENT_TYPE")
-            identity = gate.identity(environ, method, _target(environ), kind, body)
-            admitting = gate.admit(scope, key, identity, environ.get("HTTP_ACCEPT_ENCODING"))
-            if watch is not None:
+        with gate.watch() as watch:
+            try:
+                key, scope = gate.key(environ.get(self._header)), gate.scope(principal)
+                body, kind = read(environ), environ.get("CONTENT_TYPE")
+                identity = gate.identity(environ, method, _target(environ), kind, body)
+                admitting = gate.admit(scope, key, identity, environ.get("HTTP_ACCEPT_ENCODING"))
                 watch.wait(key)
-            admitted = self._client._connections().drive(admitting)
-            if watch is not None:
+                admitted = self._client._connections().drive(admitting)
                 watch.acquired(admitted)
-        except Problem as problem:
-            return _answer(start, gate.refusal(problem))
-        if isinstance(admitted, Reply):
-            return _answer(start, admitted)
-        # A hook may have read the body.
-        environ["wsgi.input"] = io.BytesIO(body)
-        lease = Lease._of(admitted, self._client._connections)
-        outer = current.set((lease,))
-        try:
-            lease._enter()
-            listen_for_csrf(environ, admitted)
-            return _Response(gate, self._client, admitted).run(app, environ, start)
-        except BaseException:
-            gate.leave(admitted, Cause.CUT_OFF)
-            raise
-        finally:
-            current.reset(outer)
+            except Problem as problem:
+                return _answer(start, gate.refusal(problem))
+            if isinstance(admitted, Reply):
+                return _answer(start, admitted)
+            # A hook may have read the body.
+            environ["wsgi.input"] = io.BytesIO(body)
+            lease = Lease._of(admitted, self._client._connections)
+            outer = current.set((lease,))
+            try:
+                lease._enter()
+                listen_for_csrf(environ, admitted)
+                return _Response(gate, self._client, admitted).run(app, environ, start)
+            except BaseException:
+                gate.leave(admitted, Cause.CUT_OFF)
+                raise
+            finally:
+                current.reset(outer)
 
     def drain(self) -> None:
         """Shuts down gracefully: blocks until the running handlers have finished and their

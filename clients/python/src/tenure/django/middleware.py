@@ -7,7 +7,7 @@ import contextlib
 import io
 import itertools
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Callable
+from typing import Any, Callable
 
 from asgiref.sync import SyncToAsync
 from django.conf import settings
@@ -33,9 +33,6 @@ from tenure.receipts.database import run_blocking
 from tenure.receipts.on_django import is_write
 from tenure.threads.client import Client
 from tenure.threads.lease import Lease
-
-if TYPE_CHECKING:
-    from tenure.opentelemetry import Watch
 
 SETTING = "TENURE_IDEMPOTENCY"
 
@@ -116,33 +113,22 @@ class Idempotency:
             return _response_of(gate.refusal(body))
         return self._serve(request, field, principal, body)
 
-    def _serve(
-        self,
-        request: Any,
-        field: str | None,
-        principal: Principal,
-        body: bytes,
-        watch: Watch | None = None,
-    ) -> Any:
+    def _serve(self, request: Any, field: str | None, principal: Principal, body: bytes) -> Any:
         gate, accepted = self._gate, request.headers.get("accept-encoding")
-        if watch is None and (watch := gate.watch()) is not None:
-            with watch:
-                return self._serve(request, field, principal, body, watch)
-        try:
-            key, scope = gate.key(field), gate.scope(principal)
-            kind = request.META.get("CONTENT_TYPE")
-            identity = gate.identity(request, request.method, _target(request), kind, body)
-            whole = WholeRequest(gate, self._backend, scope, key, identity, accepted)
-            if watch is not None:
+        with gate.watch() as watch:
+            try:
+                key, scope = gate.key(field), gate.scope(principal)
+                kind = request.META.get("CONTENT_TYPE")
+                identity = gate.identity(request, request.method, _target(request), kind, body)
+                whole = WholeRequest(gate, self._backend, scope, key, identity, accepted)
                 watch.wait(key)
-            admitted = run_blocking(whole.admit())
-            if watch is not None:
+                admitted = run_blocking(whole.admit())
                 watch.acquired(admitted)
-        except Problem as problem:
-            return _response_of(gate.refusal(problem))
-        if isinstance(admitted, Reply):
-            return _response_of(admitted)
-        return self._run(request, admitted, whole)
+            except Problem as problem:
+                return _response_of(gate.refusal(problem))
+            if isinstance(admitted, Reply):
+                return _response_of(admitted)
+            return self._run(request, admitted, whole)
 
     def process_view(self, request: Any, view: Any, *_: object) -> None:
         """Django's hook before a view. It notes whether ATOMIC_REQUESTS will wrap the view in a

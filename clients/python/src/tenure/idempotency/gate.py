@@ -13,7 +13,7 @@ import sys
 import uuid
 from collections.abc import Iterator, MutableMapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Union
+from typing import Any, Union
 
 from tenure import joining, operations
 from tenure.answers import Absent, Payload, RecordComplete, Replay
@@ -47,9 +47,7 @@ from tenure.pending import complete_early
 from tenure.receipts.isolation import checked_level
 from tenure.settings import Given, Settings
 from tenure.steps import Call, Pause
-
-if TYPE_CHECKING:
-    from tenure.opentelemetry import Watch
+from tenure.trace import UNWATCHED, Watch
 
 __all__ = ["Gate", "Options", "Principal", "fingerprint_of", "is_last_word", "log", "scope_of"]
 
@@ -166,11 +164,12 @@ class Gate:
             self._warned.add(subject)
             log.warning("%s: %s", self._service, warning)
 
-    def watch(self) -> Watch | None:
-        """Starts the OpenTelemetry span of a request, and returns the object that reports its
-        progress. Returns None if the client is not instrumented."""
+    def watch(self) -> Watch:
+        """Starts the OpenTelemetry span of a request, and returns a context manager that reports
+        its progress and ends the span. If the client is not instrumented, the returned object does
+        nothing."""
         telemetry = self._keeper.cluster.telemetry
-        return None if telemetry is None else telemetry.request(self._service)
+        return UNWATCHED if telemetry is None else telemetry.request(self._service)
 
     def note(self, outcome: str) -> None:
         """Reports the current request's outcome, such as "ran" or "failed", to the OpenTelemetry

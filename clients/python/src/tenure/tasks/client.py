@@ -582,36 +582,26 @@ class AsyncClient(Settings):
     ) -> Outcome[Any]:
         connections = self._connections()
         run = Run(self._keeper, connections.flights, name, attempt, options)
-        telemetry = self._cluster.telemetry
-        watch = None if telemetry is None else telemetry.call("once", name[0], name[1])
-        try:
-            holding = await connections.drive(run.begin())
-            if watch is not None:
-                watch.acquired(holding)
-            if isinstance(holding, Replayed):
-                return holding
+        with self._cluster.watch("once", name[0], name[1]) as watch:
             try:
-                value = await act((AsyncLease._of(holding, self._connections),), fn)
-                refuse_unstarted(value)
-            except GeneratorExit:
-                raise
-            except BaseException as error:
-                if watch is not None:
+                holding = await connections.drive(run.begin())
+                watch.acquired(holding)
+                if isinstance(holding, Replayed):
+                    return holding
+                try:
+                    value = await act((AsyncLease._of(holding, self._connections),), fn)
+                    refuse_unstarted(value)
+                except GeneratorExit:
+                    raise
+                except BaseException as error:
                     watch.acted("failed")
-                await connections.drive(holding.end(why(error, holding)))
-                raise
-            if watch is not None:
+                    await connections.drive(holding.end(why(error, holding)))
+                    raise
                 watch.acted("ran")
-            await connections.drive(run.record(value))
-            return Ran(value)
-        except BaseException as error:
-            if watch is not None:
-                watch.error = error
-            raise
-        finally:
-            run.close()
-            if watch is not None:
-                watch.end()
+                await connections.drive(run.record(value))
+                return Ran(value)
+            finally:
+                run.close()
 
     @overload
     async def once_many(

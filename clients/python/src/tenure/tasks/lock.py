@@ -30,23 +30,12 @@ async def locked(
     locking: Locking, connections: Callable[[], Connections]
 ) -> AsyncIterator[AsyncLock]:
     """Holds a lock during its block."""
-    telemetry = locking.keeper.cluster.telemetry
-    watch = None if telemetry is None else telemetry.call("lock", locking.scope, locking.key)
-    try:
+    with locking.keeper.cluster.watch("lock", locking.scope, locking.key) as watch:
         with contextlib.closing(LockCall(locking)) as call:
             holding = await connections().drive(call.acquire())
             async with AsyncLease._of(holding, connections) as lease:
-                if watch is not None:
-                    watch.acquired(holding)
+                watch.acquired(holding)
                 with CancelOnLoss(holding.time):
                     yield AsyncLock(lease, locking.key)
-                if watch is not None:
-                    watch.acted("ran")
+                watch.acted("ran")
         raise_if_lost(holding)
-    except BaseException as error:
-        if watch is not None:
-            watch.error = error
-        raise
-    finally:
-        if watch is not None:
-            watch.end()

@@ -581,36 +581,26 @@ class Client(Settings):
     ) -> Outcome[Any]:
         connections = self._connections()
         run = Run(self._keeper, connections.flights, name, attempt, options)
-        telemetry = self._cluster.telemetry
-        watch = None if telemetry is None else telemetry.call("once", name[0], name[1])
-        try:
-            holding = connections.drive(run.begin())
-            if watch is not None:
-                watch.acquired(holding)
-            if isinstance(holding, Replayed):
-                return holding
+        with self._cluster.watch("once", name[0], name[1]) as watch:
             try:
-                value = act((Lease._of(holding, self._connections),), fn)
-                refuse_unstarted(value)
-            except GeneratorExit:
-                raise
-            except BaseException as error:
-                if watch is not None:
+                holding = connections.drive(run.begin())
+                watch.acquired(holding)
+                if isinstance(holding, Replayed):
+                    return holding
+                try:
+                    value = act((Lease._of(holding, self._connections),), fn)
+                    refuse_unstarted(value)
+                except GeneratorExit:
+                    raise
+                except BaseException as error:
                     watch.acted("failed")
-                connections.drive(holding.end(why(error, holding)))
-                raise
-            if watch is not None:
+                    connections.drive(holding.end(why(error, holding)))
+                    raise
                 watch.acted("ran")
-            connections.drive(run.record(value))
-            return Ran(value)
-        except BaseException as error:
-            if watch is not None:
-                watch.error = error
-            raise
-        finally:
-            run.close()
-            if watch is not None:
-                watch.end()
+                connections.drive(run.record(value))
+                return Ran(value)
+            finally:
+                run.close()
 
     @overload
     def once_many(

@@ -6,16 +6,14 @@ import contextlib
 import functools
 import inspect
 import weakref
-from typing import TYPE_CHECKING, Any, Callable
+from typing import Any, Callable
 
 from tenure.locks import HeldLock, LockCall, Locking, raise_if_lost
 from tenure.once import refuse_unstarted
 from tenure.threads.connections import Connections
 from tenure.threads.lease import Lease, Lost
 from tenure.threads.signals import SignalSafe
-
-if TYPE_CHECKING:
-    from tenure.opentelemetry import Watch
+from tenure.trace import UNWATCHED
 
 
 class Lock(HeldLock):
@@ -35,7 +33,7 @@ class Lock(HeldLock):
 class Locked(SignalSafe, contextlib.AbstractContextManager[Lock]):
     """Holds a lock during its block, or during each call of a function that it decorates."""
 
-    _traced: Watch | None = None
+    _traced = UNWATCHED
 
     def __init__(self, locking: Locking, connections: Callable[[], Connections]) -> None:
         self._locking, self._connections = locking, connections
@@ -48,35 +46,28 @@ class Locked(SignalSafe, contextlib.AbstractContextManager[Lock]):
         except IndexError:
             raise RuntimeError("call lock() again for each block") from None
         try:
-            if (telemetry := self._locking.keeper.cluster.telemetry) is not None:
-                self._traced = telemetry.call("lock", self._locking.scope, self._locking.key)
+            locking = self._locking
+            self._traced = locking.keeper.cluster.watch("lock", locking.scope, locking.key)
             # An ExitStack holds this object instead of its bound method.
             call = self._call
             call.on_drop = weakref.ref(self, lambda _: call.close())
             holding = self._connections().drive(self._call.acquire())
             self._lease = Lease._of(holding, self._connections)
             self._lease._enter()
-            if self._traced is not None:
-                self._traced.acquired(holding)
-            return Lock(self._lease, self._locking.key)
+            self._traced.acquired(holding)
+            return Lock(self._lease, locking.key)
         except BaseException as error:
             self._close()
-            if self._traced is not None:
-                self._traced.error = error
-                self._traced.end()
+            self._traced.end(error)
             raise
 
     def _exit(self, error: BaseException | None) -> None:
-        if self._traced is not None:
-            traced, self._traced = self._traced, None
-            traced.acted("ran" if error is None else "failed")
-            traced.error = error
-            with traced:
-                self._exit(error)
-            return
-        self._lease._exit(error)
-        if error is None:
-            raise_if_lost(self._lease._holding)
+        with self._traced as watch:
+            watch.acted("ran" if error is None else "failed")
+            self._lease._exit(error)
+            if error is None:
+                raise_if_lost(self._lease._holding)
+            watch.end(error)
 
     def _rescue(self) -> None:
         self._call.close()
