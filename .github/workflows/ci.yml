@@ -36,10 +36,16 @@ jobs:
       - run: rustup toolchain install
       - run: .ci/run ${{ github.ref_type == 'tag' && '--full' || '' }}
 
-  release:
+  build:
     if: github.ref_type == 'tag'
     needs: ci
-    runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, flags: "" }
+          - { runner: ubuntu-24.04-arm, flags: --server-only }
+    runs-on: ${{ matrix.runner }}
     # The binary needs a C library as new as that of its build, and the Containerfile has Debian 12's.
     container: rust:1-bookworm
     timeout-minutes: 240
@@ -49,9 +55,49 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install
       - run: git config --global --add safe.directory "$PWD"
-      - run: scripts/release --tag "$GITHUB_REF_NAME" --out target/artifacts
+      - run: scripts/release --tag "$GITHUB_REF_NAME" --out target/artifacts ${{ matrix.flags }}
+      # Only hands the files to the next jobs.
       - uses: actions/upload-artifact@v4
         with:
-          name: tenure-${{ github.ref_name }}
+          name: ${{ matrix.runner }}
           path: target/artifacts
           if-no-files-found: error
+          overwrite: true
+          retention-days: 3
+
+  check:
+    needs: build
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          path: target/builds
+      - run: scripts/package/merge target/artifacts target/builds/*
+      - run: scripts/package/check-server target/artifacts
+
+  # The only job that may write. It builds nothing, and runs none of the packages.
+  release:
+    needs: check
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          path: target/builds
+      - run: scripts/package/merge target/artifacts target/builds/*
+      - run: scripts/package/attach "$GITHUB_REF_NAME" target/artifacts
+        env:
+          GH_REPO: ${{ github.repository }}
+          GH_TOKEN: ${{ github.token }}
