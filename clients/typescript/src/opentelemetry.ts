@@ -80,8 +80,9 @@ class Instruments implements Telemetry {
   readonly waits: Histogram;
   readonly actions: Histogram;
   readonly includeKeys: boolean;
+  /** The error codes of the middleware's own responses. */
+  readonly codes = new WeakMap<object, string>();
   readonly #owned = new WeakSet<object>();
-  readonly #codes = new WeakMap<object, string>();
   #warn: ((message: string) => void) | undefined;
 
   constructor(options: InstrumentOptions, warn: (message: string) => void) {
@@ -167,14 +168,15 @@ class Instruments implements Telemetry {
       call.act(running.lease);
     } else {
       call.begin();
-      call.acted(this.#codes.get(admitted) ?? "replayed");
+      call.acted("replayed");
+      call.responded(admitted);
       call.end();
     }
     return admitted;
   }
 
   refused(reply: object, code: string): void {
-    this.#codes.set(reply, code);
+    this.codes.set(reply, code);
   }
 
   trace(): Trace | undefined {
@@ -270,6 +272,10 @@ class Call implements Watch {
   acted(outcome: string): void {
     this.#endPhase();
     this.#outcome ??= outcome;
+  }
+
+  responded(reply: unknown): void {
+    this.#outcome = this.#instruments.codes.get(Object(reply) as object) ?? this.#outcome;
   }
 
   fail(error: unknown): void {

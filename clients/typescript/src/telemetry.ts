@@ -27,6 +27,8 @@ export interface Watch {
   enter<T>(work: () => T): T;
   /** The action has ended. The first outcome counts. */
   acted(outcome: string): void;
+  /** If `reply` is one of the middleware's own errors, its code replaces the outcome. */
+  responded(reply: unknown): void;
   end(): void;
 }
 

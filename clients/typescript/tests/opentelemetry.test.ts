@@ -14,12 +14,17 @@ import {
   InMemorySpanExporter,
   SimpleSpanProcessor,
 } from "@opentelemetry/sdk-trace-base";
-import { Client } from "../src/index.js";
-import { idempotency } from "../src/fetch.js";
+import { Client, newAttempt } from "../src/index.js";
+import { type IdempotencyOptions, idempotency } from "../src/fetch.js";
 import { instrument } from "../src/opentelemetry.js";
+import { type ReceiptAdapter, pgAdapter, transaction } from "../src/receipts.js";
 
 import { until } from "./conditions.js";
+import { useDatabase } from "./database.js";
 import { Dev } from "./dev.js";
+import { FRAMEWORKS, type Handler, ask } from "./services.js";
+
+const pool = await useDatabase();
 
 /** The protobuf messages that the node has exported. */
 let exported = Buffer.alloc(0);
@@ -40,6 +45,7 @@ before(async () => {
 after(async () => {
   await dev[Symbol.asyncDispose]();
   collector.close();
+  await pool.end();
 });
 
 class Reader extends MetricReader {
@@ -119,6 +125,51 @@ test("one trace has a request, its wait, its action and the node's commit", asyn
   assert.ok(spans("tenure.request").every(({ attributes }) => !("tenure.key" in attributes)));
   await client.close();
 });
+
+for (const [framework, start] of Object.entries(FRAMEWORKS)) {
+  test(`${framework}: an error after the handler began is counted by its code`, async (t) => {
+    const { calls, client, spans } = instrumented();
+    const log = { warn: () => undefined };
+    const made = { status: 201, body: "made" };
+    const failingCommit: ReceiptAdapter = {
+      ...pgAdapter(pool),
+      transaction: (fn) => pgAdapter(pool).transaction((tx) => fn(tx).then(() => assert.fail())),
+    };
+    const reusesReceipt: Handler = async ({ lease }) => {
+      const { key, scope } = lease ?? assert.fail();
+      await transaction(pool, scope, key, () => 1, { fingerprint: "a".repeat(16) });
+      await lease?.transaction(pool, () => 2);
+      return made;
+    };
+    const cases: [outcome: string, Handler, IdempotencyOptions][] = [
+      ["key_reused", reusesReceipt, {}],
+      ["response_broken", () => made, { receipt: failingCommit }],
+      ["internal", () => made, { receipt: pool, responseLimit: 1 }],
+      ["internal", () => made, { receipt: pool, store: () => false }],
+      ["failed", () => ({ status: 500, body: "own" }), { receipt: pool }],
+      ["failed", () => assert.fail("own"), {}],
+      ["ran", () => made, { receipt: pool, warnUnusedReceipt: false }],
+    ];
+    // Fastify corrects a wrong length.
+    if (framework !== "fastify") {
+      cases.push(["response_broken", () => ({ ...made, headers: [["content-length", "9"]] }), {}]);
+    }
+    for (const [index, [outcome, handler, options]] of cases.entries()) {
+      const service = await start(client, handler, { ...options, log });
+      t.after(() => service.close());
+      const { body } = await ask(service, { keys: [newAttempt()] });
+      assert.equal(/"code":"([a-z_]+)"/.exec(body)?.[1] ?? outcome, outcome);
+      await until(() => spans("tenure.request").length > index);
+    }
+    const outcomes = cases.map(([outcome]) => outcome);
+    assert.deepEqual(
+      spans("tenure.request").map(({ attributes }) => attributes["tenure.outcome"]),
+      outcomes,
+    );
+    assert.equal((await calls())["request payments internal"], 2);
+    await client.close();
+  });
+}
 
 test("once and lock are counted by outcome", async () => {
   const { calls, client, spans } = instrumented(true);

@@ -372,9 +372,12 @@ export class HeldResponse {
     }
     const isSent = this.#state === "streaming";
     this.#decide();
-    void this.#running.breakOff(this.#framework?.error()).then(() => {
+    void this.#running.counted(async () => {
+      await this.#running.breakOff(this.#framework?.error());
       this.#unwatch?.();
-      this.#answerInstead(refusal ?? this.#running.broken(), isSent);
+      const reply = refusal ?? this.#running.broken();
+      this.#answerInstead(reply, isSent);
+      return isSent ? undefined : reply;
     });
   }
 

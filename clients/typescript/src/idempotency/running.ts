@@ -55,6 +55,8 @@ export class Running {
   readonly #settings: Settings<never>;
   readonly #admission: Admission;
   #hasEnded = false;
+  /** Whether {@link counted} ends the watch. */
+  #awaitsReply = false;
   /** What the handler has reported through `failResponse`. */
   #failure: { readonly error: unknown } | undefined;
   /** Whether the handler could see a disconnect. That may be the cause of its error. */
@@ -197,6 +199,26 @@ export class Running {
     return this.#admission.refuse("internal", { detail });
   }
 
+  /**
+   * Calls `end`, which ends the lease and may then return an error response in place of the
+   * handler's. The request is counted only afterwards, so that its outcome is that error's code.
+   */
+  counted<R>(end: () => Promise<R>): Promise<R> {
+    const { watch } = this;
+    if (watch === undefined) {
+      return end();
+    }
+    this.#awaitsReply = true;
+    return end()
+      .then((reply) => {
+        watch.responded(reply);
+        return reply;
+      })
+      .finally(() => {
+        watch.end();
+      });
+  }
+
   /** The handler may still run, and its answer is not awaited any more. */
   giveUp(): void {
     void this.#end("unsure");
@@ -220,7 +242,11 @@ export class Running {
    * the framework tells. Resolves when this is done, or takes longer than the client's timeout.
    * Returns the header fields that say so, or the answer to send in place of the response.
    */
-  async conclude(result: Result, error = this.thrown): Promise<readonly Field[] | Reply> {
+  conclude(result: Result, error = this.thrown): Promise<readonly Field[] | Reply> {
+    return this.counted(() => this.#conclude(result, error));
+  }
+
+  async #conclude(result: Result, error: unknown): Promise<readonly Field[] | Reply> {
     const { receipt } = this.#admission;
     this.lease.seal();
     const payload = this.hasFailed ? undefined : await payloadOf(result, this.#settings);
@@ -317,7 +343,10 @@ export class Running {
       return;
     }
     this.#hasEnded = true;
-    this.watch?.end();
+    this.watch?.acted("failed");
+    if (!this.#awaitsReply) {
+      this.watch?.end();
+    }
     if (causeOf(this.#failure?.error) === "unsure") {
       cause = "unsure";
     } else if (

@@ -91,8 +91,10 @@ async function conclude(
   try {
     answer = await Promise.race([reading, isLost]);
   } catch (thrown) {
-    await running.fail(thrown);
-    const refusal = running.uncommitted(500);
+    const refusal = await running.counted(async () => {
+      await running.fail(thrown);
+      return running.uncommitted(500);
+    });
     if (refusal === undefined) {
       throw thrown;
     }
@@ -106,13 +108,12 @@ async function conclude(
     return undefined;
   }
   if (answer === "broken") {
-    await running.breakOff();
-    return running.broken();
+    return running.counted(() => running.breakOff().then(() => running.broken()));
   }
   const { result, sent } = answer;
   const refusal = running.uncommitted(sent.status, result === undefined);
   if (refusal !== undefined) {
-    await running.breakOff(error);
+    await running.counted(() => running.breakOff(error).then(() => refusal));
     void sent.body?.cancel().catch(() => undefined);
     return refusal;
   }
