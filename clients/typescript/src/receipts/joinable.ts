@@ -4,8 +4,7 @@ import { Context } from "../context.js";
 import { InvalidArgument } from "../errors.js";
 import type { ReceiptAdapter } from "./adapter.js";
 import { Database } from "./database.js";
-import { type Lifetime, guardMethods } from "./lifetime.js";
-import { isPgTransaction } from "./pg.js";
+import type { Lifetime } from "./lifetime.js";
 
 const running = new Context<Joinable>();
 const byHandle = new WeakMap<object, Joinable>();
@@ -34,9 +33,7 @@ export class Joinable {
     readonly owner: object,
     committed: Promise<boolean>,
   ) {
-    // A late query of pg throws at once. Other guards know their library's queries, and stop only those.
-    const needsGuard = tx === lifetime.tx || isPgTransaction(lifetime.tx);
-    this.handle = needsGuard ? guardMethods(tx, lifetime) : tx;
+    this.handle = lifetime.requestHandle(tx);
     this.committed = committed.then((hasCommitted) => {
       this.isOpen = false;
       return (this.hasCommitted = hasCommitted);

@@ -82,6 +82,11 @@ const sending = new Context<object>();
 export class Lifetime<Tx = unknown> implements QueryGuard {
   /** The calls that have joined the transaction, in order. */
   readonly joined: { isUndone: boolean }[] = [];
+  /**
+   * Makes the handle of `transactionOf`, whose late calls throw where the adapter's guard would reject.
+   * A guard that knows which of its library's methods send nothing replaces this function.
+   */
+  requestHandle = (tx: unknown): unknown => guardMethods(tx, this);
   readonly #root = new Span(this);
   #lastQuery: Promise<unknown> = Promise.resolve();
   /** Set once the transaction is over in the database. */

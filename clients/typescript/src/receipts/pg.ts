@@ -83,11 +83,6 @@ function guardClient<C extends PgClient>(client: C, guard: QueryGuard): C {
 /** The clients that are in use. Two calls on one would share a transaction. */
 const busy = new WeakMap<PgClient, Session<PgClient>>();
 
-/** Whether `tx` is a client in a transaction of {@link pgAdapter}. */
-export function isPgTransaction(tx: unknown): boolean {
-  return busy.has(tx as PgClient);
-}
-
 class Session<C extends PgClient> {
   #isInTransaction = false;
   /** Whether the connection must not go back into its pool. */

@@ -16,6 +16,8 @@ interface DataSource {
 }
 
 export function guardTypeorm<Manager>(dataSource: object, tx: Manager, guard: Lifetime): Manager {
+  // Methods such as `getRepository` send nothing, and must work after the response.
+  guard.requestHandle = (manager) => manager;
   const runner = (tx as { queryRunner: QueryRunner }).queryRunner;
   /** For each savepoint of TypeORM: what to call if it is rolled back. */
   const savepoints: (() => void)[] = [];
