@@ -152,8 +152,7 @@ func Example_optionalKey() {
 	must(db.Pool.Exec("CREATE TABLE orders (id serial, cents int)"))
 	authenticate := func(c *gin.Context) { c.Set("account", "ada") }
 
-	accountOf := tenuregin.Principal(func(c *gin.Context) string { return c.GetString("account") })
-	once, err := idempotency.New(client, "orders", accountOf, idempotency.Options{
+	once, err := idempotency.New(client, "orders", tenuregin.PrincipalFromKey("account"), idempotency.Options{
 		Optional: true, AllowAnonymous: true, Exclude: []string{"/auth/*"},
 	})
 	if err != nil {
