@@ -11,9 +11,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Union
 
+from tenure.frozen import quick_init
+
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
+@quick_init
 @dataclass(frozen=True)
 class At:
     """The position in the Raft log, and the cluster time, at which a request was processed."""
@@ -31,6 +34,7 @@ class At:
     follower, from its own state). None if the response does not say."""
 
 
+@quick_init
 @dataclass(frozen=True)
 class Payload:
     """The stored form of an action's result: bytes, a media type and string attributes. A record
@@ -68,6 +72,7 @@ class TookOver:
     """When the previous holder acquired the record, in milliseconds of cluster time."""
 
 
+@quick_init
 @dataclass(frozen=True)
 class Acquired:
     """A successful acquire: the caller holds the lease on the record. Run the action, and then
@@ -111,6 +116,7 @@ class Holder:
     holder: str | None
 
 
+@quick_init
 @dataclass(frozen=True)
 class Replay:
     """The stored result of an action that has already completed. The caller has no lease, and must
@@ -148,6 +154,7 @@ class InProgress:
     then fail until an operator resolves the record."""
 
 
+@quick_init
 @dataclass(frozen=True)
 class Completed:
     """The response to a successful complete: the result is stored durably, and duplicates get

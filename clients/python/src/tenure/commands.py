@@ -13,6 +13,7 @@ from typing import Any, Union
 
 from tenure.answers import Payload
 from tenure.errors import InvalidArgument
+from tenure.frozen import quick_init
 
 Duration = Union[float, timedelta]
 """A length of time: a number of seconds, or a timedelta."""
@@ -64,6 +65,7 @@ def new_attempt() -> str:
     return f"{r[:8]}-{r[8:12]}-4{r[13:16]}-a{r[17:20]}-{r[20:]}"
 
 
+@quick_init
 @dataclass(frozen=True)
 class Acquire:
     """A command for ``Client.batch`` that requests the lease on a record. Its response is
@@ -117,6 +119,7 @@ class AcquireLock(Acquire):
         return super().body() if self.limit == 1 else {**super().body(), "limit": self.limit}
 
 
+@quick_init
 @dataclass(frozen=True)
 class Complete:
     """A command for ``Client.batch`` that stores ``payload`` as the result of a record's action,

@@ -27,6 +27,7 @@ from tenure.errors import (
     ResultTooLarge,
     TenureError,
 )
+from tenure.frozen import quick_init
 from tenure.holding import Holding
 from tenure.keeper import Keeper
 from tenure.pending import complete_early
@@ -43,6 +44,7 @@ SHARE = 0.1
 another call of this process acquires the record. The answer may be for both."""
 
 
+@quick_init
 @dataclass(frozen=True)
 class Ran(Generic[T]):
     """The outcome of ``once``, or of an item of ``once_many``, if this call ran the action.
@@ -51,6 +53,7 @@ class Ran(Generic[T]):
     value: T
 
 
+@quick_init
 @dataclass(frozen=True)
 class Replayed(Generic[T]):
     """The outcome of ``once``, or of an item of ``once_many``, if another call had already run the

@@ -132,6 +132,9 @@ Event = Union[Step, Last, Cause, HandOver, Hurry, Stop]
 
 _CALLERS = Sender.CALLER, Sender.CALLER_AGAIN
 _KEEPERS = Sender.QUEUE, Sender.KEEPER
+# Every call passes through these. Before Python 3.12, looking up an enum's member is slow.
+_HELD, _KEPT, _COMPLETED = Phase.HELD, Phase.KEPT, Phase.COMPLETED
+_KEEP, _RECORDED = Step.KEEP, Step.RECORDED
 
 
 def transition(state: State, event: Event) -> State:
@@ -146,14 +149,14 @@ def transition(state: State, event: Event) -> State:
             kind = Release if ending == "release" else Abandon
             event = kind(event.scope, event.key, event.grant.token)
 
-    if event is Step.BEGIN:
-        cause, has_ended = None, False
-    elif event is Step.KEEP:
-        phase = Phase.KEPT if phase is Phase.HELD else phase
+    if event is _KEEP:
+        phase = _KEPT if phase is _HELD else phase
+    elif event is _RECORDED:
+        phase, owed = _COMPLETED, None
     elif isinstance(event, Complete):
-        phase, owed = Phase.KEPT if phase is Phase.HELD else phase, event
-    elif event is Step.RECORDED:
-        phase, owed = Phase.COMPLETED, None
+        phase, owed = _KEPT if phase is _HELD else phase, event
+    elif event is Step.BEGIN:
+        cause, has_ended = None, False
     elif isinstance(event, (Release, Abandon)):
         chosen = Phase.RELEASED if isinstance(event, Release) else Phase.ABANDONED
         phase, owed = phase if state.is_concluded else chosen, event
@@ -181,7 +184,8 @@ def transition(state: State, event: Event) -> State:
         owed, sender, due = None, Sender.CALLER_AGAIN, math.inf
     elif event is Step.RETURN_EARLY or event is Step.PENDING_ENDS:
         is_pending = event is Step.RETURN_EARLY
-    return State(phase, owed, sender, due, cause, has_ended, is_pending)
+    # This skips the Python function that State(...) would call.
+    return tuple.__new__(State, (phase, owed, sender, due, cause, has_ended, is_pending))
 
 
 def _ending(stop: Stop) -> Ending:
