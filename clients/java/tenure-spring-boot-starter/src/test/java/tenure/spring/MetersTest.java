@@ -3,6 +3,7 @@ package tenure.spring;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.assertj.core.api.Assertions.catchThrowable;
 import static org.awaitility.Awaitility.await;
 
@@ -170,8 +171,8 @@ final class MetersTest extends InStore {
   @Test
   void locks() {
     LockOptions brief = LockOptions.defaults().timeout(Duration.ZERO);
-    tenure.lock(name, held -> catchThrowable(() -> tenure.lock(name, brief, inner -> {})));
-    catchThrowable(() -> tenure.lock(name, held -> fail()));
+    tenure.lock(name, held -> assertThatThrownBy(() -> tenure.lock(name, brief, inner -> {})));
+    assertThatThrownBy(() -> tenure.lock(name, held -> fail()));
     Name other = Name.of("metered", key + 1);
     tenure.async().lock(other, LockOptions.defaults(), held -> completedFuture(1)).join();
 
@@ -180,12 +181,12 @@ final class MetersTest extends InStore {
 
   @Test
   void annotatedMethods() throws Exception {
-    catchThrowable(() -> service.call(key, MetersTest::fail));
+    assertThatThrownBy(() -> service.call(key, MetersTest::fail));
     service.call(key, () -> catchThrowable(() -> service.call(key, null)).getMessage());
     service.call(key, null);
-    catchThrowable(service.later(key + 1, failedFuture(new IllegalStateException()))::join);
+    assertThatThrownBy(service.later(key + 1, failedFuture(new IllegalStateException()))::join);
     service.later(key + 2, completedFuture("done")).join();
-    catchThrowable(() -> service.call(key + 3, () -> "x".repeat(Payload.MAX_BYTES)));
+    assertThatThrownBy(() -> service.call(key + 3, () -> "x".repeat(Payload.MAX_BYTES)));
 
     assertCalls(
         "once", "failed", "in_progress", "ran", "replayed", "failed", "ran", "not_recorded");
@@ -212,7 +213,7 @@ final class MetersTest extends InStore {
   @ValueSource(booleans = {false, true})
   void requestsAreLabelledByTheirService(boolean hasReceipt) throws Exception {
     IdempotencyFilter filter = filter(tenure).receipt(hasReceipt).build();
-    catchThrowable(() -> send(filter, request(key), lease -> fail()));
+    assertThatThrownBy(() -> send(filter, request(key), lease -> fail()));
     send(filter, request(key), lease -> buy(filter, key));
     send(filter, request(key), null);
     send(filter, request(""), null);
