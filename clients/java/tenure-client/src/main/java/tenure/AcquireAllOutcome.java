@@ -1,4 +1,8 @@
 package tenure;
 
-/** The answer to an acquire of several records. */
+/**
+ * The response to {@code acquireAll}: {@link AcquiredAll} if the caller now holds all the keys,
+ * {@link Replay} if their action has already completed, or {@link InProgress} if another caller
+ * holds one of the keys.
+ */
 public sealed interface AcquireAllOutcome permits AcquiredAll, Replay, InProgress {}

@@ -3,9 +3,16 @@ package tenure;
 import java.util.Optional;
 
 /**
- * The caller holds the record, and must run the action.
+ * The response to a successful acquire: the caller holds the key's lease, and should run the
+ * action. Times are Unix milliseconds on the cluster's clock.
  *
- * @param resumed whether this attempt held the record already
+ * @param token the fencing token, which later commands on this lease must pass
+ * @param leaseUntilMs when the lease expires, unless it is extended
+ * @param ttlUntilMs when the record's time to live ends
+ * @param resumed whether this attempt ID already held the lease, as after a retried request
+ * @param tookOver the previous holder, if its lease expired or was abandoned
+ * @param attempt the attempt ID, with which a retry gets the same lease back
+ * @param at the log position and time of the response
  */
 public record Acquired(
     long token,
@@ -18,12 +25,19 @@ public record Acquired(
     implements AcquireOutcome {
   private static final long NEVER_MS = (1L << 53) - 1;
 
-  /** Whether the record is in a manual scope, where no caller takes over by itself. */
+  /**
+   * Returns whether the key's scope has the manual takeover policy. There, an expired lease is not
+   * taken over by the next caller, but waits for an operator.
+   */
   public boolean manual() {
     return ttlUntilMs == NEVER_MS;
   }
 
-  /** Whether the action may have had its effect before: the record was taken over, or resumed. */
+  /**
+   * Returns whether the action may already have had its side effect: the lease was taken over from
+   * a holder that did not finish, or this attempt ID held it before. If so, check for the side
+   * effect before you repeat it.
+   */
   public boolean mayHaveRun() {
     return resumed || tookOver.isPresent();
   }

@@ -4,10 +4,16 @@ import java.util.List;
 import java.util.Optional;
 
 /**
- * The caller holds all the records, with one token.
+ * The response to a successful {@code acquireAll}: the caller holds the leases of all the keys.
  *
- * @param tookOver the previous holder of each record, in the order of the names
- * @param manual whether any of them is in a manual scope
+ * @param token the one fencing token of all the leases
+ * @param leaseUntilMs when the leases expire, in Unix milliseconds on the cluster's clock
+ * @param resumed whether this attempt ID already held the leases, as after a retried request
+ * @param tookOver for each key, in the order given, the previous holder whose lease expired or was
+ *     abandoned
+ * @param manual whether any key is in a scope where an expired lease waits for an operator
+ * @param attempt the attempt ID, with which a retry gets the same leases back
+ * @param at the log position and time of the response
  */
 public record AcquiredAll(
     long token,

@@ -2,24 +2,37 @@ package tenure;
 
 import java.util.List;
 
-/** What runs under a lease. It may throw a checked exception, which its caller gets unchanged. */
+/**
+ * Your code that runs while its key's lease is held, as in {@code once}. The action receives the
+ * lease, and returns a result of type {@code T}. Its exceptions, including the checked type {@code
+ * X}, reach the caller unchanged.
+ */
 @FunctionalInterface
 public interface Action<T, X extends Throwable> {
   T run(Lease lease) throws X;
 
-  /** An action without a result. */
+  /**
+   * Your code that runs while its key's lease is held, as in {@code once}, and returns no result.
+   */
   @FunctionalInterface
   interface Plain<X extends Throwable> {
     void run(Lease lease) throws X;
   }
 
-  /** The action for one of many items. */
+  /**
+   * Your code that {@code onceMany} runs for one item that has not been processed before. The
+   * action receives the item and its lease, and returns the result to store for that item.
+   */
   @FunctionalInterface
   interface ForItem<I, T> {
     T run(I item, Lease lease) throws Exception;
   }
 
-  /** One action for all new items. It returns a list with a result for each, or null for none. */
+  /**
+   * Your code that {@code onceTogether} runs one time for all items that have not been processed
+   * before, such as a bulk insert. The action receives the items and their leases, and returns one
+   * result per item in the same order, or null to store no results.
+   */
   @FunctionalInterface
   interface ForAll<I, T> {
     T run(List<I> items, List<Lease> leases) throws Exception;

@@ -16,12 +16,13 @@ import tenure.internal.Cancellation;
 import tenure.internal.Limits;
 
 /**
- * The methods of {@link Tenure}, with futures. None of them blocks. Actions begin, and futures are
- * completed, on {@link TenureBuilder#executor the client's executor}.
+ * The non-blocking view of a {@link Tenure} client: each method returns a {@code
+ * CompletableFuture}. Actions start, and futures complete, on {@linkplain TenureBuilder#executor
+ * the client's executor}.
  *
- * <p>Cancelling the future of a call, or ending it with {@code orTimeout}, keeps its action from
- * beginning. It does not stop an action that has begun: that holds its record until its stage ends,
- * and its result is recorded.
+ * <p>Cancelling a call's future, or ending it with {@code orTimeout}, prevents an action that has
+ * not started yet. An action that has started continues: it holds its lease until its {@code
+ * CompletionStage} completes, and its result is stored.
  */
 public final class AsyncTenure {
   private final Cluster cluster;
@@ -31,9 +32,11 @@ public final class AsyncTenure {
   }
 
   /**
-   * Runs an action once for a name, and stores the value of its stage. Duplicates get that value,
-   * or an {@link InProgressException} while the action runs. See {@link Tenure#once(Name, Codec,
-   * Options, Action)}.
+   * Runs an asynchronous action unless it has already completed for the key {@code name}, and
+   * stores the value of its {@code CompletionStage} with {@code codec}. Later calls with that key
+   * get the stored value. While another call is running the action, the future fails with {@link
+   * InProgressException}, unless {@link Options#waitUpTo} is set. If the action fails, nothing is
+   * stored, and the next call runs it again.
    */
   public <T> CompletableFuture<Outcome<T>> once(
       Name name,
@@ -72,8 +75,10 @@ public final class AsyncTenure {
   }
 
   /**
-   * Runs an action once for a name with the default options, and stores the value of its stage as
-   * JSON. Duplicates get that value.
+   * Runs an asynchronous action unless it has already completed for the key {@code name}, and
+   * stores the value of its {@code CompletionStage} as JSON for 24 hours. Later calls with that key
+   * get the stored value. While another call is running the action, the future fails with {@link
+   * InProgressException}.
    */
   public <T> CompletableFuture<Outcome<T>> once(
       Name name, Class<T> type, Action<? extends CompletionStage<T>, Exception> action) {
@@ -81,8 +86,9 @@ public final class AsyncTenure {
   }
 
   /**
-   * Runs an action once for each new item, and gives an outcome for each item. Each action begins
-   * when the stage of the previous action has ended. See {@link Tenure#onceMany}.
+   * Deduplicates a batch: runs an asynchronous action for each item whose key has not completed
+   * before, and stores each result. The actions run one after another, and a failure affects only
+   * its own item. The future has one outcome per item, in order.
    */
   public <I, T> CompletableFuture<Outcomes<T>> onceMany(
       Items<I> items,
@@ -94,8 +100,9 @@ public final class AsyncTenure {
   }
 
   /**
-   * Runs one action, such as a bulk insert, for all items that are new, and returns an outcome for
-   * each item. If the action throws, all its records are abandoned.
+   * Deduplicates a batch with one asynchronous action, such as a bulk insert, for all items whose
+   * keys have not completed before. The future has one outcome per item, in order. If the action
+   * fails, all its leases are abandoned, so a retry runs it again with {@code mayHaveRun()} true.
    */
   public <I, T> CompletableFuture<Outcomes<T>> onceTogether(
       Items<I> items,
@@ -107,24 +114,29 @@ public final class AsyncTenure {
   }
 
   /**
-   * Acquires a record and holds it with heartbeats, or gives the {@link Replay} or {@link
-   * InProgress} that prevents that.
+   * Tries to acquire the lease of the key {@code name}. The future's value is a {@link Lease},
+   * which is renewed in the background until you end it; a {@link Replay} if the key has already
+   * completed; or {@link InProgress} if another caller holds the lease.
    */
   public CompletableFuture<Leased> tryLease(Name name, Options options) {
     return claim(name, options, (leased, call) -> offer(leased, call));
   }
 
   /**
-   * Acquires a record, and holds it with heartbeats until the lease ends. The future fails with
-   * {@link InProgressException} or {@link AlreadyCompleteException} if the record is taken.
+   * Acquires the lease of the key {@code name}, and renews it in the background until you complete,
+   * release or close it. The future fails with {@link InProgressException} if another caller holds
+   * the lease, and with {@link AlreadyCompleteException} if the key has already completed.
    */
   public CompletableFuture<Lease> lease(Name name, Options options) {
     return claim(name, options, (leased, call) -> offer(Claim.leaseOf(leased), call));
   }
 
   /**
-   * Holds a record until the action's stage ends. If the stage succeeds without a complete, the
-   * record is released.
+   * Acquires the lease of the key {@code name}, and renews it until the action's {@code
+   * CompletionStage} completes. The stage's value is passed to the caller, and is not stored. If
+   * the stage succeeds and the action has not called {@link Lease#complete}, the record is deleted,
+   * so the key can be used again. The future fails with {@link InProgressException} or {@link
+   * AlreadyCompleteException} if the key is held or completed.
    */
   public <T> CompletableFuture<T> withLease(
       Name name, Options options, Action<? extends CompletionStage<T>, Exception> action) {
@@ -141,8 +153,10 @@ public final class AsyncTenure {
   }
 
   /**
-   * Waits for a lock in FIFO order, and holds it until the block's stage ends. A lost lock does not
-   * stop that stage, so react to {@link HeldLock#lost}.
+   * Waits for the distributed lock {@code name} in FIFO order, runs {@code block}, and releases the
+   * lock when the block's {@code CompletionStage} completes. Losing the lock does not stop the
+   * block, so watch {@link HeldLock#lost}. The future fails with {@link LeaseLostException} if the
+   * lock was lost, and with {@link InProgressException} after {@link LockOptions#timeout}.
    */
   public <T> CompletableFuture<T> lock(
       Name name,
@@ -156,21 +170,28 @@ public final class AsyncTenure {
   }
 
   /**
-   * Tells the listener the current holder of a lock, or none, and then each change, one value at a
-   * time. The future never succeeds: it fails if the cluster is unreachable. Cancel it to stop.
+   * Watches who holds the lock {@code name}, as for leader election. The listener receives the
+   * current holder, or empty if the lock is free, and then each change, one call at a time. The
+   * future never succeeds: cancel it to stop watching. It fails if the cluster is unreachable.
    */
   public CompletableFuture<Void> holders(Name name, Consumer<Optional<LockHolder>> listener) {
     return new HolderWatch(cluster, name).forEach(requireNonNull(listener, "listener"));
   }
 
-  /** Acquires a record, or tells that it is in progress or complete. No heartbeats are sent. */
+  /**
+   * Sends one low-level acquire for the key {@code name}. The outcome is {@link Acquired} with a
+   * fencing token, {@link Replay} if the key has already completed, or {@link InProgress} if
+   * another caller holds it. The lease is not renewed automatically: call {@code extend}, and then
+   * {@code complete} or {@code release}.
+   */
   public CompletableFuture<AcquireOutcome> acquire(Name name, Options options) {
     return acquiring(() -> Target.one(name), options, cluster.commands::acquireOne);
   }
 
   /**
-   * Completes the record that {@code token} holds with its action's result. {@code payload} may be
-   * null.
+   * Stores {@code payload}, which may be null, as the result of the key {@code name}, and ends its
+   * lease. Duplicates then get that result. {@code token} is the fencing token from {@code
+   * acquire}. The future fails with {@link LeaseLostException} if another caller has taken over.
    */
   public CompletableFuture<Completed> complete(
       Name name, long token, Payload payload, Options options) {
@@ -179,7 +200,11 @@ public final class AsyncTenure {
         limits -> cluster.commands.complete(Target.one(name), token, payload, options, limits));
   }
 
-  /** Extends the lease that {@code token} holds to at least {@code lease} from now. */
+  /**
+   * Renews the lease of the key {@code name}, so that it lasts at least {@code lease} from now.
+   * {@code token} is the fencing token from {@code acquire}. The future fails with {@link
+   * LeaseLostException} if another caller has taken over.
+   */
   public CompletableFuture<Extended> extend(
       Name name, long token, Duration lease, Options options) {
     return send(
@@ -192,8 +217,9 @@ public final class AsyncTenure {
   }
 
   /**
-   * Deletes the record that {@code token} holds, so that the next caller runs the action as the
-   * first.
+   * Gives up the lease of the key {@code name}, and deletes its record. The next caller runs the
+   * action with {@code mayHaveRun()} false. {@code token} is the fencing token from {@code
+   * acquire}. The future fails with {@link LeaseLostException} if another caller has taken over.
    */
   public CompletableFuture<Void> release(Name name, long token, Options options) {
     return send(
@@ -202,8 +228,10 @@ public final class AsyncTenure {
   }
 
   /**
-   * Ends the lease that {@code token} holds, and leaves the record, so that the next holder sees
-   * {@code mayHaveRun}.
+   * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
+   * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
+   * token} is the fencing token from {@code acquire}. The future fails with {@link
+   * LeaseLostException} if another caller has taken over.
    */
   public CompletableFuture<Void> abandon(Name name, long token, Options options) {
     return send(
@@ -211,20 +239,26 @@ public final class AsyncTenure {
         limits -> cluster.commands.end(Ending.ABANDON, Target.one(name), token, options, limits));
   }
 
-  /** Reads a record. The result is empty if the record does not exist. */
+  /**
+   * Reads the record of the key {@code name} without changing it. The future's value is the lease
+   * or the stored result, or empty if the key has no record.
+   */
   public CompletableFuture<Optional<StoredRecord>> get(Name name, Options options) {
     return send(options, limits -> cluster.commands.get(name, options, limits));
   }
 
   /**
-   * Acquires up to 16 records with one token, or none. The call never waits, and sends no
-   * heartbeats.
+   * Atomically acquires the leases of up to 16 keys with one fencing token: either all of them or
+   * none. The call does not wait for other holders, and the leases are not renewed automatically.
    */
   public CompletableFuture<AcquireAllOutcome> acquireAll(List<Name> names, Options options) {
     return acquiring(() -> Target.all(names), options, cluster.commands::acquireAll);
   }
 
-  /** Completes all records that {@code token} holds with one result. */
+  /**
+   * Atomically stores {@code payload}, which may be null, as the result of all the keys in {@code
+   * names}, and ends their leases. {@code token} is the fencing token from {@code acquireAll}.
+   */
   public CompletableFuture<Completed> completeAll(
       List<Name> names, long token, Payload payload, Options options) {
     return send(
@@ -233,7 +267,8 @@ public final class AsyncTenure {
   }
 
   /**
-   * Extends the leases of all records that {@code token} holds to at least {@code lease} from now.
+   * Atomically renews the leases of all the keys in {@code names}, so that they last at least
+   * {@code lease} from now. {@code token} is the fencing token from {@code acquireAll}.
    */
   public CompletableFuture<Extended> extendAll(
       List<Name> names, long token, Duration lease, Options options) {
@@ -247,8 +282,9 @@ public final class AsyncTenure {
   }
 
   /**
-   * Deletes all records that {@code token} holds, so that the next caller runs their action as the
-   * first.
+   * Atomically gives up the leases of all the keys in {@code names}, and deletes their records. The
+   * next caller runs the action with {@code mayHaveRun()} false. {@code token} is the fencing token
+   * from {@code acquireAll}.
    */
   public CompletableFuture<Void> releaseAll(List<Name> names, long token, Options options) {
     return send(
@@ -257,8 +293,9 @@ public final class AsyncTenure {
   }
 
   /**
-   * Ends the leases of all records that {@code token} holds, and leaves the records, so that the
-   * next holder sees {@code mayHaveRun}.
+   * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
+   * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
+   * from {@code acquireAll}.
    */
   public CompletableFuture<Void> abandonAll(List<Name> names, long token, Options options) {
     return send(
@@ -267,8 +304,9 @@ public final class AsyncTenure {
   }
 
   /**
-   * Waits until a record is complete or absent, or its lease has expired, but no longer than {@code
-   * atMost}.
+   * Waits up to {@code atMost} for the current holder of the key {@code name} to finish, without
+   * acquiring the key. The outcome says whether the key has completed, has no record, has an
+   * expired lease, or is still held.
    */
   public CompletableFuture<Waited> await(Name name, Duration atMost) {
     return send(
@@ -276,7 +314,10 @@ public final class AsyncTenure {
         limits -> cluster.commands.await(name, limits));
   }
 
-  /** Asks all endpoints whether they are ready. An outage does not fail the future. */
+  /**
+   * Checks whether any endpoint is a node that is ready to serve requests. In an outage the future
+   * still succeeds, with {@link Health#ready} false.
+   */
   public CompletableFuture<Health> health() {
     return cluster.handOut(cluster.wire.health());
   }

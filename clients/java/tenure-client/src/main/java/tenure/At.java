@@ -1,9 +1,13 @@
 package tenure;
 
 /**
- * Where in the log, and at which cluster time, an answer was decided.
+ * The position in the cluster's Raft log, and the time, at which a response was decided.
  *
- * @param via which node knew it: {@code leader}, {@code forwarded} or {@code local}. It is empty if
- *     the node does not say.
+ * @param index the index in the Raft log
+ * @param term the Raft term
+ * @param nowMs the cluster's clock, in Unix milliseconds
+ * @param via how the request was served: {@code leader} by the leader, {@code forwarded} through
+ *     another node to the leader, or {@code local} from the contacted node's own copy. Empty if the
+ *     node does not say.
  */
 public record At(long index, long term, long nowMs, String via) {}

@@ -1,11 +1,18 @@
 package tenure;
 
-/** The calling thread was interrupted. Its interrupt status stays set. */
+/**
+ * Thrown if the calling thread is interrupted while it waits for the cluster. The thread's
+ * interrupt status stays set. If {@link #canCommit()} is true, the command may still take effect.
+ */
 public final class CallInterruptedException extends TenureException {
   private static final long serialVersionUID = 1;
 
   private final boolean canCommit;
 
+  /**
+   * Creates the exception. {@code canCommit} says whether the interrupted command may still take
+   * effect.
+   */
   public CallInterruptedException(boolean canCommit) {
     super(
         "interrupted",
@@ -14,6 +21,7 @@ public final class CallInterruptedException extends TenureException {
     this.canCommit = canCommit;
   }
 
+  /** Returns whether the interrupted command may have taken effect, or may still do so. */
   @Override
   public boolean canCommit() {
     return canCommit;

@@ -38,15 +38,18 @@ public final class CallTracker {
     this.scope = scope;
   }
 
-  /** Records that the call has acquired {@code acquired}, and that its action starts now. */
+  /**
+   * Notes that the measured call has acquired its lease, and that its action starts now. This ends
+   * the call's wait time.
+   */
   public void actionStarted(Lease acquired) {
     startedAt = Time.now();
     lease = acquired;
   }
 
   /**
-   * Records that the action has thrown {@code error}, or has returned if {@code error} is null.
-   * Later calls of this method are ignored.
+   * Notes that the measured call's action has thrown {@code error}, or has returned if {@code
+   * error} is null. This ends the action's time. Repeated calls are ignored.
    */
   public void actionEnded(Throwable error) {
     if (lease != null && !action.isDone()) {
@@ -55,7 +58,10 @@ public final class CallTracker {
     }
   }
 
-  /** Reports the call with {@code outcome}, which is one of those of {@link CallReport#outcome}. */
+  /**
+   * Ends the measurement, and sends the client's call listeners a report with {@code outcome}, such
+   * as {@code ran} or {@code replayed}. Does nothing if the call is already reported.
+   */
   public void end(String outcome) {
     if (listeners.isEmpty() || hasEnded.getAndSet(true)) {
       return;
@@ -74,7 +80,9 @@ public final class CallTracker {
   }
 
   /**
-   * Reports the call with the outcome that fits {@code error}, which the call throws to its caller.
+   * Ends the measurement of a call that throws {@code error}, and sends the client's call listeners
+   * a report whose outcome is derived from the error, such as {@code in_progress} or {@code
+   * failed}. Does nothing if the call is already reported.
    */
   public void endWithError(Throwable error) {
     Throwable cause = Futures.unwrap(error);
@@ -89,9 +97,10 @@ public final class CallTracker {
   }
 
   /**
-   * Reports the call later, when its action and its lease have both ended, with an outcome that
-   * says whether the result was stored. Use this method if the lease outlives the call, as until a
-   * SQL transaction commits. Call {@link #actionStarted} first.
+   * Reports the measured call to the client's call listeners later, once both its action and its
+   * lease have ended. The outcome then says whether the result was stored. Use this method if the
+   * lease outlives the call, for example until a SQL transaction commits. Call {@link
+   * #actionStarted} first.
    */
   public void endWithLease() {
     action.thenAcceptBoth(

@@ -12,25 +12,44 @@ import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.TimeoutException;
 
-/** Why a lease ends without a result. {@link Lease#end(Cause)} chooses the {@link Ending}. */
+/**
+ * The reason why an action stopped without storing a result. From this reason, {@link
+ * Lease#end(Cause)} decides whether to delete the record, expire the lease now, or let the lease
+ * run out.
+ */
 public enum Cause {
-  /** The action never began. */
+  /**
+   * The action never started, so it had no side effect. The record is deleted, unless an earlier
+   * holder may have run the action.
+   */
   NOT_BEGUN,
-  /** The action threw an error of its own, or nothing tells how it ended. */
+  /**
+   * The action threw an ordinary exception, or its lease was closed without a result. By default
+   * the record is deleted, so that the next caller runs the action again. {@link Options#onError}
+   * changes that.
+   */
   FAILED,
-  /** The action was interrupted or timed out, and has stopped. */
+  /**
+   * The action was interrupted or timed out, and has stopped, perhaps halfway. The lease is expired
+   * at once, and the next holder sees {@code mayHaveRun()} as true.
+   */
   CUT_OFF,
-  /** The action said that it may have had its effect, or it may still run. */
+  /**
+   * The action may have had its side effect, or may still be running. The lease is left to expire,
+   * and the next holder sees {@code mayHaveRun()} as true.
+   */
   UNSURE,
-  /** The program is done with the record, and wants no result in it. */
+  /**
+   * The caller finished normally without storing a result, as at the end of a lock's block. The
+   * record is deleted, so the key can be used again.
+   */
   LEFT;
 
   /**
-   * What an action's error says, with its causes and what it has suppressed.
-   *
-   * <p>An interrupt and a timeout of I/O are {@link #CUT_OFF}. A {@link TimeoutException} and a
-   * {@link CancellationException} are {@link #UNSURE}, like an {@link UnsureException}: they end
-   * the wait for a future, and not the work behind it.
+   * Classifies an action's exception, including its causes and suppressed exceptions. An {@link
+   * UnsureException}, or a future's {@link TimeoutException} or {@link CancellationException},
+   * gives {@link #UNSURE}, because the work may still be running. An interrupt or an I/O timeout
+   * gives {@link #CUT_OFF}, and anything else {@link #FAILED}.
    */
   public static Cause of(Throwable error) {
     Cause cause = FAILED;
@@ -62,7 +81,10 @@ public enum Cause {
     return cause;
   }
 
-  /** After its caller was cut off, an action's error may be of that, whatever its class. */
+  /**
+   * Classifies an action's exception. With {@code isCutOff}, its caller was interrupted or
+   * cancelled, so an ordinary exception counts as {@link #CUT_OFF} instead of {@link #FAILED}.
+   */
   static Cause of(Throwable error, boolean isCutOff) {
     Cause cause = of(error);
     return cause == FAILED && isCutOff ? CUT_OFF : cause;

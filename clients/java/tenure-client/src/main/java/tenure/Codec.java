@@ -5,24 +5,25 @@ import tools.jackson.core.type.TypeReference;
 import tools.jackson.databind.ObjectMapper;
 
 /**
- * Turns results into payloads and back. A decoded value must equal the encoded one.
- *
- * <p>Each method may throw if it cannot do that. Null stands for no payload.
+ * Serializes an action's result into the {@link Payload} that the cluster stores, and deserializes
+ * it for duplicate calls. A decoded value must equal the original, and either method may throw if
+ * that is impossible. A null payload means that no result is stored.
  */
 public interface Codec<T> {
+  /** Serializes an action's result for storage, or returns null to store no payload. */
   Payload encode(T value);
 
   /**
-   * Reads a result from its payload. A record without a payload has the result null, and does not
-   * reach this method.
+   * Deserializes a stored result for a duplicate call. This method is not called for a record
+   * without a payload, whose result is null.
    */
   T decode(Payload payload);
 
   /**
-   * Encodes a result, reads it back, and throws if that fails or changes it. A field that is left
-   * out is no change. The client turns a failed read-back into a {@link ResultWarning}, unless
-   * {@link Options#strictResults} is set. Override this to return {@code encode(value)} if your
-   * codec changes values on purpose.
+   * Serializes a result, deserializes it again as a check, and throws if that round trip fails or
+   * changes the value. A field that the codec omits does not count as a change. The client reports
+   * a failed check as a {@link ResultWarning}, or throws if {@link Options#strictResults} is set.
+   * If your codec changes values on purpose, override this method to return {@code encode(value)}.
    */
   default Payload encodeChecked(T value) {
     Payload payload = encode(value);
@@ -31,13 +32,14 @@ public interface Codec<T> {
   }
 
   /**
-   * JSON, in the form that the clients of all languages share. An object is stored as its fields.
-   * What JSON would lose is refused: NaN, a stream, an object without fields, or a stored member
-   * that the type lacks. Jackson's annotations apply.
+   * Returns a codec that stores results of {@code type} as JSON, which clients in other languages
+   * can read. An object is stored as its fields, and Jackson's annotations apply. The codec throws
+   * instead of losing data: for NaN, a stream, an object without fields, or a stored field that
+   * {@code type} lacks.
    *
-   * <p>A class needs a constructor that Jackson can call, but no {@code equals}. The read-back
-   * check skips {@code @JsonIgnore} and {@code transient} fields. Under {@code Object}, a small
-   * {@code Long} replays as an {@code Integer}, and a set as a list.
+   * <p>The class needs a constructor that Jackson can call, but no {@code equals}. The round-trip
+   * check skips {@code @JsonIgnore} and {@code transient} fields. In a field of type {@code
+   * Object}, a small {@code Long} is read back as an {@code Integer}, and a set as a list.
    */
   static <T> Codec<T> json(Class<T> type) {
     return new JsonCodec<>(type, JsonCodec.RESULTS);
@@ -53,7 +55,10 @@ public interface Codec<T> {
     return new JsonCodec<>(type, JsonCodec.RESULTS);
   }
 
-  /** JSON as your own mapper writes and reads it. */
+  /**
+   * Returns a codec that stores results of {@code type} as JSON, written and read by your own
+   * Jackson {@code mapper}.
+   */
   static <T> Codec<T> json(Class<T> type, ObjectMapper mapper) {
     return new JsonCodec<>(type, mapper);
   }
@@ -63,7 +68,10 @@ public interface Codec<T> {
     return new JsonCodec<>(type, mapper);
   }
 
-  /** The result is the payload itself. */
+  /**
+   * Returns a codec that does no serialization: the action returns a {@link Payload}, which is
+   * stored and replayed unchanged.
+   */
   static Codec<Payload> raw() {
     return new Codec<>() {
       @Override

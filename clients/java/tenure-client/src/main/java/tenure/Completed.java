@@ -1,8 +1,14 @@
 package tenure;
 
 /**
- * The record is complete, and a majority has that on disk.
+ * The response to a successful complete: the key's result is stored on disk by a majority of the
+ * nodes. Times are Unix milliseconds on the cluster's clock.
  *
- * @param already whether this token had completed it before. The first result stays.
+ * @param token the fencing token of the lease that completed the key
+ * @param completedMs when the key was completed
+ * @param expiresMs when the result expires, after which the action can run again
+ * @param already whether this token had completed the key before. The first result is then
+ *     unchanged.
+ * @param at the log position and time of the response
  */
 public record Completed(long token, long completedMs, long expiresMs, boolean already, At at) {}

@@ -1,14 +1,22 @@
 package tenure;
 
-/** How a lease ends without a result. */
+/** What happens to a key when its lease ends without a stored result, as after an exception. */
 public enum Ending {
-  /** Deletes the record, and with it every sign that the action may have had its effect. */
+  /**
+   * Deletes the key's record. The next caller runs the action at once, with no sign of the earlier
+   * attempt: {@code mayHaveRun()} is false.
+   */
   RELEASE,
   /**
-   * Ends the lease at once. The next holder sees {@link Lease#mayHaveRun()}. In a manual scope, the
-   * record waits for an operator.
+   * Expires the lease at once, but leaves the key's record. The next caller runs the action with
+   * {@link Lease#mayHaveRun()} true. In a scope with the manual takeover policy, the key waits for
+   * an operator instead.
    */
   ABANDON,
-  /** Sends nothing. The lease runs out, and then the record is as after {@link #ABANDON}. */
+  /**
+   * Stops renewing the lease, and sends nothing. Other callers are blocked until the lease expires,
+   * and the next one then runs the action with {@link Lease#mayHaveRun()} true. In a scope with the
+   * manual takeover policy, the key waits for an operator instead.
+   */
   KEEP
 }

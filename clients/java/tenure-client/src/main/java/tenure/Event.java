@@ -3,22 +3,31 @@ package tenure;
 import java.time.Duration;
 
 /**
- * Something that a service may want to count, in a record of {@code scope}.
+ * An event for metrics, such as a replayed duplicate, which the client sends to each {@link
+ * TenureBuilder#listener}.
  *
- * @param waited how long the call took, for {@link Kind#WAITED}; else zero
+ * @param kind what happened
+ * @param scope the scope (namespace) of the key concerned
+ * @param waited for {@link Kind#WAITED}, how long the acquire took; otherwise zero
  */
 public record Event(Kind kind, String scope, Duration waited) {
-  /** What has happened. */
+  /** The type of a metrics {@link Event}. One call can cause several events. */
   public enum Kind {
-    /** An action has run, and its result is recorded. */
+    /** An action ran, and the cluster has stored its result. */
     RAN,
-    /** A call got the result of an earlier run. */
+    /** A duplicate call got the stored result of an earlier run, and did not run the action. */
     REPLAYED,
-    /** A caller took over from a holder whose lease had ended. */
+    /** A caller acquired a key whose previous holder's lease had expired or been abandoned. */
     TOOK_OVER,
-    /** A holder lost its lease before it had recorded a result. Reported when the lease ends. */
+    /**
+     * A holder lost its lease before its result was stored. The event is sent when the holder ends
+     * the lease.
+     */
     LOST,
-    /** A call that was allowed to wait has its answer. */
+    /**
+     * An acquire that was allowed to wait for another holder has got its response. {@link
+     * Event#waited} has the time that it took.
+     */
     WAITED
   }
 }

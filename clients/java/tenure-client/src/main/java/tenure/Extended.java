@@ -1,4 +1,10 @@
 package tenure;
 
-/** The lease is extended. It is never shortened. */
+/**
+ * The response to a successful lease renewal. A renewal never shortens a lease.
+ *
+ * @param token the lease's fencing token, which is unchanged
+ * @param leaseUntilMs when the lease now expires, in Unix milliseconds on the cluster's clock
+ * @param at the log position and time of the response
+ */
 public record Extended(long token, long leaseUntilMs, At at) {}

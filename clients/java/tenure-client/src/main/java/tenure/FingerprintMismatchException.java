@@ -1,12 +1,20 @@
 package tenure;
 
-/** The key was used before for a request with another fingerprint. */
+/**
+ * Thrown if an idempotency key is reused for a different request: the call's fingerprint (request
+ * hash) differs from the one stored with the key. The action did not run, and a retry fails in the
+ * same way.
+ */
 public final class FingerprintMismatchException extends TenureException {
   private static final long serialVersionUID = 1;
 
   private final String stored;
   private final String received;
 
+  /**
+   * Creates the exception from the fingerprint (request hash) that is stored with the key, and the
+   * one that this call sent.
+   */
   public FingerprintMismatchException(String stored, String received) {
     super(
         "fingerprint_mismatch",
@@ -16,12 +24,12 @@ public final class FingerprintMismatchException extends TenureException {
     this.received = received;
   }
 
-  /** The fingerprint of the record. */
+  /** Returns the fingerprint (request hash) that the earlier call stored with the key. */
   public String stored() {
     return stored;
   }
 
-  /** The fingerprint of this request. */
+  /** Returns the fingerprint (request hash) that the refused call sent. */
   public String received() {
     return received;
   }

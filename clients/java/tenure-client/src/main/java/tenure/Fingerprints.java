@@ -24,7 +24,10 @@ import tools.jackson.core.JsonPointer;
 import tools.jackson.core.util.JsonGeneratorDelegate;
 import tools.jackson.databind.JsonNode;
 
-/** Hashes of requests, for {@link Options#fingerprint}. */
+/**
+ * Computes request hashes for {@link Options#fingerprint}, with which the cluster detects a key
+ * that is reused for a different request.
+ */
 public final class Fingerprints {
   private static final BigInteger LARGEST = BigInteger.valueOf((1L << 53) - 1);
 
@@ -38,21 +41,21 @@ public final class Fingerprints {
   }
 
   /**
-   * The fingerprint that the clients of all languages give for this JSON value: the SHA-256 of its
-   * RFC 8785 form. An object counts as what {@link Codec#json(Class)} stores for it. A set whose
-   * order differs between JVMs is sorted.
+   * Hashes a request for {@link Options#fingerprint}, with the same result in the clients of all
+   * languages: the hex SHA-256 of the value's canonical JSON (RFC 8785). An object is converted as
+   * by {@link Codec#json(Class)}. A set whose iteration order differs between JVMs is sorted first.
    *
-   * @throws InvalidArgumentException for a value that has no such form: NaN, an integer beyond
-   *     ±(2^53 - 1), half a surrogate pair, or an object that the codec refuses
+   * @throws InvalidArgumentException if the value has no canonical JSON: NaN, an integer beyond
+   *     ±(2^53 - 1), an unpaired surrogate, or an object that the JSON codec refuses
    */
   public static String portable(Object value) {
     return new Fingerprints(true).hash(value);
   }
 
   /**
-   * Hashes a value for {@link Options#fingerprint}. The hash equals that of {@link #portable}, but
-   * this method also takes integers beyond ±(2^53 - 1), with all their digits. The clients of other
-   * languages refuse those.
+   * Hashes a request for {@link Options#fingerprint}: the hex SHA-256 of the value's canonical
+   * JSON. Unlike {@link #portable}, this method also accepts integers beyond ±(2^53 - 1), which
+   * clients in other languages cannot hash. For all other values, the two methods agree.
    */
   public static String of(Object value) {
     return new Fingerprints(false).hash(value);
@@ -74,7 +77,10 @@ public final class Fingerprints {
     return sha256(text.toString().getBytes(UTF_8));
   }
 
-  /** The SHA-256 of these bytes, in hex. */
+  /**
+   * Returns the SHA-256 hash of {@code bytes} as 64 hex digits, which is a valid request
+   * fingerprint.
+   */
   public static String sha256(byte[] bytes) {
     try {
       return HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(bytes));

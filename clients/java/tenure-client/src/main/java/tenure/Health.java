@@ -1,8 +1,9 @@
 package tenure;
 
 /**
- * Whether the client reaches a node of its cluster that has caught up and knows a leader.
+ * The result of a health check of the cluster.
  *
- * @param detail which node is ready, or why none is
+ * @param ready whether the client can reach a node that is up to date and knows a leader
+ * @param detail a message for people: which node is ready, or why none is
  */
 public record Health(boolean ready, String detail) {}

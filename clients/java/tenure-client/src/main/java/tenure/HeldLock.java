@@ -2,7 +2,10 @@ package tenure;
 
 import java.util.concurrent.CompletionStage;
 
-/** A lock while its block runs. Heartbeats keep it until the block ends. */
+/**
+ * The handle to a distributed lock that your block receives while it holds the lock. The client
+ * renews the lock in the background until the block ends.
+ */
 public final class HeldLock {
   private final Lease lease;
 
@@ -14,38 +17,59 @@ public final class HeldLock {
     return lease;
   }
 
-  /** A block that runs under a lock. Its caller gets its exceptions unchanged. */
+  /**
+   * Your code that runs while a distributed lock is held, and returns nothing. Its exceptions reach
+   * the caller of {@code lock} unchanged.
+   */
   @FunctionalInterface
   public interface Block<X extends Throwable> {
     void run(HeldLock lock) throws X;
   }
 
-  /** A block with a result. */
+  /**
+   * Your code that runs while a distributed lock is held, and returns a value to the caller. The
+   * value is not stored in the cluster.
+   */
   @FunctionalInterface
   public interface Call<T, X extends Throwable> {
     T run(HeldLock lock) throws X;
   }
 
+  /** Returns the scope and key that identify this lock. */
   public Name name() {
     return lease.name();
   }
 
-  /** The fencing token. It is larger for each later holder of the same {@link #slot}. */
+  /**
+   * Returns the fencing token, a number that is larger for each later holder of this lock, or of
+   * this slot of a semaphore. Send it with your writes, so that the receiver can reject those of an
+   * earlier holder.
+   */
   public long token() {
     return lease.token();
   }
 
-  /** The slot of a semaphore, from 0 to its limit minus 1. It is 0 for a mutex. */
+  /**
+   * Returns which of a semaphore's slots this holder has, from 0 to {@link LockOptions#limit} minus
+   * 1. For a mutex, the slot is 0.
+   */
   public int slot() {
     return lease.slot();
   }
 
-  /** Whether an earlier holder may have left its work unfinished. */
+  /**
+   * Returns whether the previous holder did not release the lock, for example because it crashed,
+   * and so may have left its work unfinished.
+   */
   public boolean mayHaveRun() {
     return lease.mayHaveRun();
   }
 
-  /** Whether the lock counts as lost. It does so before another caller can hold it. */
+  /**
+   * Returns whether this process must assume that it no longer holds the lock, for example because
+   * renewals have failed. The value becomes true before another caller can acquire the expired
+   * lock. No request is sent.
+   */
   public boolean isLost() {
     return lease.isLost();
   }
@@ -56,16 +80,17 @@ public final class HeldLock {
   }
 
   /**
-   * Returns a stage that completes when the lock counts as lost. An asynchronous block should then
-   * stop.
+   * Returns a stage that completes when this process must assume that it no longer holds the lock,
+   * for example because renewals have failed. An asynchronous block should then stop its work.
    */
   public CompletionStage<LeaseLostException> lost() {
     return lease.lost();
   }
 
   /**
-   * Prevents the lock's release, because work may continue after the block. The lock expires
-   * instead.
+   * Prevents the release of the lock when the block ends. The lock is then no longer renewed, and
+   * stays held until its lease expires. Call this method if work that the block started may still
+   * be running.
    */
   public void keep() {
     lease.keep();

@@ -3,12 +3,18 @@ package tenure;
 import java.time.Duration;
 
 /**
- * Another attempt holds the record.
+ * The response to an acquire if another caller holds the key's lease, so the action must not run
+ * here.
  *
- * @param retryAfter what is left of its lease
- * @param fingerprintDiffers whether both requests have fingerprints, and these differ
- * @param expired whether the lease has run out in a manual scope. Then an operator must act.
- * @param position among several names, the first that is held; else 0
+ * @param retryAfter the time until that lease expires, unless its holder renews it
+ * @param holder the holder's display name, or empty
+ * @param token the holder's fencing token
+ * @param fingerprintDiffers whether the holder sent a different request hash for this key. False if
+ *     either call has none.
+ * @param expired whether the lease has expired in a scope with the manual takeover policy, so that
+ *     an operator must resolve it
+ * @param position for {@code acquireAll}, the index of the first key that is held; otherwise 0
+ * @param at the log position and time of the response
  */
 public record InProgress(
     Duration retryAfter,

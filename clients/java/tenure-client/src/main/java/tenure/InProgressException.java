@@ -2,12 +2,16 @@ package tenure;
 
 import java.time.Duration;
 
-/** Another attempt still holds the record after the wait. The action did not run here. */
+/**
+ * Thrown if another caller holds the key's lease or the lock, and still does when the allowed wait
+ * is over. This call did not run its action. Retry later.
+ */
 public final class InProgressException extends TenureException {
   private static final long serialVersionUID = 1;
 
   private final transient InProgress inProgress;
 
+  /** Creates the exception from the cluster's response, which describes the current holder. */
   public InProgressException(InProgress inProgress) {
     this(inProgress, describe(inProgress), null);
   }
@@ -24,7 +28,7 @@ public final class InProgressException extends TenureException {
         held, "another transaction is writing this key's receipt", cause);
   }
 
-  /** Who holds the record, and for how long. */
+  /** Returns who holds the key's lease, and the time until that lease expires. */
   public InProgress inProgress() {
     return inProgress;
   }

@@ -3,7 +3,10 @@ package tenure;
 import java.util.Optional;
 import java.util.regex.Pattern;
 
-/** A value is not valid in a request, or as a setting. */
+/**
+ * Thrown if an argument, option or setting is invalid, such as an empty key or a lease of more than
+ * a day. Retrying with the same value does not help.
+ */
 public final class InvalidArgumentException extends TenureException {
   private static final long serialVersionUID = 1;
 
@@ -11,13 +14,16 @@ public final class InvalidArgumentException extends TenureException {
 
   private final String field;
 
-  /** {@code field} may be null. */
+  /**
+   * Creates the exception. {@code field} names the invalid argument or setting, and may be null.
+   * {@code detail} says what is wrong.
+   */
   public InvalidArgumentException(String field, String detail) {
     super("invalid_argument", isNamed(field, detail) ? detail : field + ": " + detail, null);
     this.field = field;
   }
 
-  /** The name of the value, if it has one. */
+  /** Returns the name of the invalid argument or setting, such as {@code ttl}, if it is known. */
   public Optional<String> field() {
     return Optional.ofNullable(field);
   }

@@ -3,26 +3,43 @@ package tenure;
 import java.util.Optional;
 
 /**
- * What became of one of many items.
+ * The outcome of one item in a batch of {@code onceMany} or {@code onceTogether}.
  *
- * @param value the result, or null
+ * @param status whether the item's action ran, was a duplicate, or failed
+ * @param value the action's result, from this run or an earlier one; null if there is none
+ * @param error the exception that affected this item, if any
  */
 public record ItemOutcome<T>(Status status, T value, Optional<Throwable> error) {
-  /** The kinds of outcome. */
+  /** What happened to one item in a batch of {@code onceMany} or {@code onceTogether}. */
   public enum Status {
-    /** The action returned the value. With an error, the record has a mark instead. */
+    /**
+     * The item's action ran in this call, and its key is completed. If the outcome also has an
+     * error, the result could not be stored, so duplicates will not get it.
+     */
     RAN,
-    /** The action returned the value, and the record is not complete, or not yet. */
+    /**
+     * The item's action ran in this call and returned a value, but the cluster has not confirmed
+     * storing it. The action may run again on a retry.
+     */
     NOT_RECORDED,
-    /** The action ran before. With an error, its result cannot be had. */
+    /**
+     * The item is a duplicate: its action completed earlier, and the outcome has the stored result.
+     * If the outcome has an error, that result is unavailable.
+     */
     REPLAYED,
-    /** Another holder has the record. */
+    /**
+     * Another caller is processing the item's key, so its action did not run here. Retry the item
+     * later.
+     */
     IN_PROGRESS,
-    /** The action threw, or did not begin. */
+    /** The item's action threw an exception, or could not start. The outcome's error says why. */
     FAILED
   }
 
-  /** Whether the record is complete, so that the action will not run again. */
+  /**
+   * Returns whether the item's key is completed, by this call or an earlier one, so that its
+   * message can be acknowledged. True for the statuses {@code RAN} and {@code REPLAYED}.
+   */
   public boolean isDone() {
     return status == Status.RAN || status == Status.REPLAYED;
   }

@@ -11,7 +11,8 @@ import java.util.concurrent.CompletionStage;
 import javax.sql.DataSource;
 
 /**
- * A record that this process holds. Heartbeats keep it until it ends. Any thread may use or end it.
+ * This process's exclusive, time-limited right to run the action of one key. The client renews the
+ * lease in the background until you complete, release or close it. Any thread may use it.
  *
  * <pre>{@code
  * try (Lease lease = tenure.lease(Name.of("import", "customers"))) {
@@ -20,8 +21,8 @@ import javax.sql.DataSource;
  * }
  * }</pre>
  *
- * <p>{@link #close()} does not learn whether the block threw. So without a complete or a release,
- * it ends the lease as after an error.
+ * <p>{@link #close()} cannot tell whether the block threw. So closing a lease that is neither
+ * completed nor released counts as a failure of the action.
  */
 public final class Lease implements Leased, AutoCloseable {
   private final Holding holding;
@@ -59,9 +60,10 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Whether the cluster was unavailable, so that the call runs {@linkplain ReceiptFallback on its
-   * receipt alone}. Then {@link #token}, {@link #acquired}, {@code complete} and {@code release}
-   * throw {@link UnavailableException}.
+   * Returns whether the cluster was unavailable, so that no real lease was granted, and only the
+   * {@linkplain Receipts receipt} in your SQL database prevents duplicates. If true, {@link
+   * #token}, {@link #acquired}, {@code complete} and {@code release} throw {@link
+   * UnavailableException}.
    */
   public boolean isFallback() {
     return holding.isFallback();
@@ -72,16 +74,23 @@ public final class Lease implements Leased, AutoCloseable {
         "the cluster is unavailable, so this call runs on its receipt alone and has no token");
   }
 
+  /** Returns the scope and key that this lease is for. */
   public Name name() {
     return holding.name;
   }
 
-  /** The fencing token. Pass it to a sink that refuses a token smaller than one it has seen. */
+  /**
+   * Returns the fencing token, a number that is larger for each later holder of this key. Send it
+   * with your writes, so that the receiver can reject those of an earlier holder.
+   */
   public long token() {
     return acquired().token();
   }
 
-  /** The answer that granted the lease. */
+  /**
+   * Returns the cluster's response that granted this lease, with its fencing token, attempt ID and
+   * original expiry time.
+   */
   public Acquired acquired() {
     if (isFallback()) {
       throw noGrant();
@@ -89,58 +98,74 @@ public final class Lease implements Leased, AutoCloseable {
     return holding.grant;
   }
 
-  /** The previous holder, if it neither completed nor released the record. */
+  /**
+   * Returns the key's previous holder if this lease was taken over from a holder that did not
+   * finish, for example because it crashed. Otherwise returns empty.
+   */
   public Optional<TookOver> tookOver() {
     return isFallback() ? Optional.empty() : holding.grant.tookOver();
   }
 
   /**
-   * Whether the action may have had its effect before. Then look first.
+   * Returns whether the action may already have had its side effect in an earlier attempt. If true,
+   * check for the side effect, such as a charge, before you repeat it.
    *
-   * <p>This is so after a takeover. It is also so if this attempt held the record already: the
-   * caller has come back after a crash, or an answer was lost that may have named another holder.
+   * <p>The value is true after a takeover from a holder that did not finish, if this attempt ID
+   * held the lease before, and in a fallback without the cluster.
    */
   public boolean mayHaveRun() {
     return isFallback() || holding.grant.mayHaveRun();
   }
 
-  /** Whether the lease counts as lost. It does so before another caller can hold the record. */
+  /**
+   * Returns whether this process must assume that it no longer holds the lease, for example because
+   * renewals have failed. The value becomes true before another caller can take over the expired
+   * lease. No request is sent.
+   */
   public boolean isLost() {
     return holding.isLost();
   }
 
-  /** Throws a {@link LeaseLostException} if the lease is lost, completed, released or abandoned. */
+  /**
+   * Throws {@link LeaseLostException} if this process no longer holds the lease, because it is
+   * lost, completed, released or abandoned. No request is sent. Call this method before a side
+   * effect.
+   */
   public void check() {
     holding.now().check(holding.token());
   }
 
   /**
-   * Returns a stage that completes when the lease counts as lost, for example to interrupt the
-   * action's thread.
+   * Returns a stage that completes when this process must assume that it no longer holds the lease,
+   * for example because renewals have failed. Use the stage to stop the action.
    */
   public CompletionStage<LeaseLostException> lost() {
     return holding.loss();
   }
 
   /**
-   * Marks the action as one that may have had its effect. If the lease ends without a result, it is
-   * left to expire, and the next holder sees {@link #mayHaveRun}.
+   * Declares that the action may have had its side effect. If the action then ends without a
+   * result, the key is not freed: other callers are blocked until the lease expires, and the next
+   * holder sees {@link #mayHaveRun} as true. A result can still be stored.
    */
   public void keep() {
     holding.apply(LeaseState.Step.KEEP);
   }
 
   /**
-   * Runs {@code body} in a SQL transaction that also stores its result, as a {@linkplain Receipts
-   * receipt}. If the key has a receipt, this returns its result and does not run the body. Any
-   * exception of the body rolls back. The record is completed as usual, when the action returns.
+   * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
+   * already exists, returns the stored result without running {@code body}. An exception from
+   * {@code body} rolls back. The result is serialized with {@code codec}. The lease itself is
+   * completed as usual, when the action returns.
    *
-   * <p>With the Spring Boot starter, this joins the thread's transaction on {@code database}. The
-   * record is then completed only after that has committed.
+   * <p>With the Spring Boot starter, the body joins the thread's open transaction on {@code
+   * database}, and the lease is completed only after that commits.
    *
-   * @throws FingerprintMismatchException if the receipt belongs to another request
-   * @throws InProgressException if another holder's transaction is still open after the wait
-   * @throws ReceiptException if the table is missing, or the result cannot be stored
+   * @throws FingerprintMismatchException if the receipt was written for a different request
+   * @throws InProgressException if another holder's transaction for this key is still open after
+   *     {@link ReceiptOptions#waitUpTo}
+   * @throws ReceiptException if the receipt table is missing, or the result cannot be stored
    */
   public <T, X extends Throwable> T transaction(
       DataSource database, Codec<T> codec, ReceiptOptions receipt, TransactionBody<T, X> body)
@@ -149,9 +174,10 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
-   * receipt}, or returns the result of an existing receipt. The result is stored as JSON, with the
-   * default options.
+   * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
+   * already exists, returns the stored result without running {@code body}. An exception from
+   * {@code body} rolls back. The result is stored as JSON.
    */
   public <T, X extends Throwable> T transaction(
       DataSource database, Class<T> type, TransactionBody<T, X> body) throws SQLException, X {
@@ -159,9 +185,10 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
-   * receipt}, or returns the result of an existing receipt. The connection must be in auto-commit
-   * mode, and stays open.
+   * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
+   * already exists, returns the stored result without running {@code body}. An exception from
+   * {@code body} rolls back. The connection must be in auto-commit mode, and stays open.
    */
   public <T, X extends Throwable> T transaction(
       Connection connection, Codec<T> codec, ReceiptOptions receipt, TransactionBody<T, X> body)
@@ -170,9 +197,11 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
-   * receipt}, or returns the result of an existing receipt. The connection must be in auto-commit
-   * mode, and stays open. The result is stored as JSON, with the default options.
+   * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
+   * already exists, returns the stored result without running {@code body}. An exception from
+   * {@code body} rolls back. The result is stored as JSON. The connection must be in auto-commit
+   * mode, and stays open.
    */
   public <T, X extends Throwable> T transaction(
       Connection connection, Class<T> type, TransactionBody<T, X> body) throws SQLException, X {
@@ -180,9 +209,11 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
-   * receipt}, or returns the result of an existing receipt. The adapter's database library owns the
-   * transaction, and the body receives its transaction object.
+   * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
+   * already exists, returns the stored result without running {@code body}. An exception from
+   * {@code body} rolls back. The adapter's database library runs the transaction, and {@code body}
+   * receives its transaction object.
    */
   public <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database,
@@ -194,10 +225,11 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
-   * receipt}, or returns the result of an existing receipt. The adapter's database library owns the
-   * transaction, and the body receives its transaction object. The result is stored as JSON, with
-   * the default options.
+   * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
+   * already exists, returns the stored result without running {@code body}. An exception from
+   * {@code body} rolls back. The result is stored as JSON. The adapter's database library runs the
+   * transaction, and {@code body} receives its transaction object.
    */
   public <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database, Class<T> type, ReceiptAdapter.Body<Tx, T, X> body)
@@ -210,65 +242,72 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * The error of a {@code transaction} that forbids completing the record, even if it was caught.
+   * Returns the exception of an earlier {@code transaction} call on this lease that prevents
+   * storing a result, such as a fingerprint mismatch, even if the action caught it. Returns empty
+   * if there is none. Middleware checks this before it sends a response.
    */
   public Optional<RuntimeException> receiptFailure() {
     return holding.steps.failure();
   }
 
   /**
-   * Completes the record. {@code payload} may be null.
+   * Stores {@code payload} as the key's result, so that duplicates get it instead of running the
+   * action. Pass null to mark the key as done without a result.
    *
-   * <p>If the cluster does not confirm the result in time, this method throws, and the client keeps
-   * retrying in the background. If it throws because the payload is too large or invalid, call it
-   * again with another payload. If you end the lease instead, the record is completed without a
-   * result, and duplicates get {@link NoResultException}.
+   * <p>If the cluster does not confirm in time, this method throws, and the client keeps retrying
+   * in the background. If the payload is too large or invalid, this method throws, and you can call
+   * it again with another payload. If you close the lease instead, the key is marked as done, and
+   * duplicates get {@link NoResultException}.
    */
   public Completed complete(Payload payload) {
     return await(result.completeWith(payload, Options.defaults()));
   }
 
   /**
-   * Completes the record with a result, which may be null, and keeps the record for {@code ttl}
-   * from now.
+   * Stores {@code payload}, which may be null, as the key's result. Duplicates get it instead of
+   * running the action, for {@code ttl} from now. If the cluster does not confirm in time, this
+   * method throws, and the client keeps retrying in the background.
    */
   public Completed complete(Payload payload, Duration ttl) {
     return await(result.completeWith(payload, Options.defaults().ttl(ttl)));
   }
 
   /**
-   * Completes the record with a result, which may be null. Cancelling the future does not stop the
-   * recording.
+   * Stores {@code payload}, which may be null, as the key's result without blocking, so that
+   * duplicates get it instead of running the action. Cancelling the future does not stop the write.
    */
   public CompletableFuture<Completed> completeAsync(Payload payload) {
     return cluster.handOut(result.completeWith(payload, Options.defaults()));
   }
 
   /**
-   * Completes the record with a result, which may be null, and keeps the record for {@code ttl}
-   * from now. Cancelling the future does not stop the recording.
+   * Stores {@code payload}, which may be null, as the key's result without blocking. Duplicates get
+   * it instead of running the action, for {@code ttl} from now. Cancelling the future does not stop
+   * the write.
    */
   public CompletableFuture<Completed> completeAsync(Payload payload, Duration ttl) {
     return cluster.handOut(result.completeWith(payload, Options.defaults().ttl(ttl)));
   }
 
   /**
-   * Completes the record for a middleware, and {@linkplain Options#returnEarly returns early} if
-   * the lease's options allow it. If the cluster then refuses the payload's size, {@code
-   * ifTooLarge} is stored.
+   * Stores {@code payload} as the key's result, for middleware. If {@link Options#returnEarly} is
+   * set and can apply, this method returns before the cluster confirms the write. If the cluster
+   * then refuses the payload as too large, {@code ifTooLarge} is stored instead.
    *
-   * @return whether it has returned early, which ends the lease
+   * @return true if the write continues in the background, which also ends the lease; false if the
+   *     cluster has confirmed it
    */
   public boolean completeEarly(Payload payload, Payload ifTooLarge) {
     return await(result.completeEarly(payload, ifTooLarge));
   }
 
   /**
-   * Encodes a result, completes the record with it or with a mark that says why it was not kept,
-   * and ends the lease. Under a {@link ReceiptFallback}, the receipt has the result, so a failure
-   * to complete the record is no error.
+   * Serializes {@code value} with {@code codec}, stores it as the key's result, and ends the lease.
+   * If the value cannot be serialized or is too large, the key is still marked as done, and
+   * duplicates get {@link NoResultException}. For a lease from {@link ReceiptFallback}, the SQL
+   * database already has the result, so a failed write to the cluster is ignored.
    *
-   * @throws NotRecordedException if duplicates will not get this value, or not yet
+   * @throws NotRecordedException if the value is not stored, or not confirmed yet
    * @throws InvalidArgumentException if a future, a stream or a publisher is to be stored as JSON
    */
   public <T> void record(Codec<T> codec, T value) {
@@ -276,60 +315,74 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Encodes a result, completes the record with it, and ends the lease. Cancelling the future does
-   * not stop the recording.
+   * Serializes {@code value} with {@code codec}, stores it as the key's result, and ends the lease,
+   * without blocking. The future fails with {@link NotRecordedException} if the value is not
+   * stored, or not confirmed yet. Cancelling the future does not stop the write.
    */
   public <T> CompletableFuture<Void> recordAsync(Codec<T> codec, T value) {
     return cluster.handOut(result.saveOrKeepReceipt(codec, value).thenApply(payload -> null));
   }
 
   /**
-   * The payload that {@link #record} would store, for a wrapper that completes the record later. It
-   * is a mark if the result would replay with different data. This throws what the codec throws.
+   * Serializes {@code value} without storing it, for a wrapper that calls {@code complete} later.
+   * If duplicates would read back different data, the returned payload is only a placeholder that
+   * says that the result was not stored ({@link Payload#isMark}). The codec's exceptions are thrown
+   * unchanged.
    */
   public <T> Payload encode(Codec<T> codec, T value) {
     return encoder.forRecord(codec, value);
   }
 
-  /** Deletes the record, whatever has happened. The next caller runs the action as the first. */
+  /**
+   * Gives up the lease and deletes the key's record, even if the action may have had its side
+   * effect. The next caller runs the action with {@code mayHaveRun()} false.
+   */
   public void release() {
     await(delete());
   }
 
-  /** Deletes the record, whatever has happened. The next caller runs the action as the first. */
+  /**
+   * Gives up the lease and deletes the key's record without blocking, even if the action may have
+   * had its side effect. The next caller runs the action with {@code mayHaveRun()} false.
+   */
   public CompletableFuture<Void> releaseAsync() {
     return cluster.handOut(delete());
   }
 
   /**
-   * Ends a lease that was neither completed nor released, with the {@link Ending} that is right for
-   * this cause. Only the first end counts. In an outage it is retried in the background. An
-   * interrupt does not cut it short.
+   * Gives up the lease without storing a result. Depending on {@code cause}, the client deletes the
+   * record, expires the lease now, or lets the lease run out. Does nothing if the lease has already
+   * ended. An interrupt does not abort this method, and in an outage the client retries in the
+   * background.
    */
   public void end(Cause cause) {
     holding.bounded(finish(cause)).exceptionally(timeout -> null).join();
   }
 
   /**
-   * Ends a lease that was neither completed nor released, with the {@link Ending} that is right for
-   * this error of the action. Call this method on the action's thread, whose interrupt status
-   * counts.
+   * Gives up the lease after the action has thrown {@code error}. After an ordinary exception, the
+   * record is deleted by default, so that a retry runs the action again. After an interrupt, a
+   * timeout or an {@link UnsureException}, the next holder also sees {@link #mayHaveRun} as true.
+   * Does nothing if the lease has already ended. Call this method on the action's thread, because
+   * it checks that thread's interrupt status.
    */
   public void end(Throwable error) {
     end(Cause.of(error, Thread.currentThread().isInterrupted()));
   }
 
   /**
-   * Ends a lease that was neither completed nor released, with the {@link Ending} that is right for
-   * this cause. Only the first end counts.
+   * Gives up the lease without storing a result, and without blocking. Depending on {@code cause},
+   * the client deletes the record, expires the lease now, or lets the lease run out. Does nothing
+   * if the lease has already ended.
    */
   public CompletableFuture<Void> endAsync(Cause cause) {
     return cluster.handOut(finish(cause));
   }
 
   /**
-   * Ends a lease that was neither completed nor released, as after an error of the action, or as
-   * after an interrupt if the thread is interrupted.
+   * Stops renewing the lease. If the lease is neither completed nor released, the action counts as
+   * failed: by default the record is deleted, so that the next caller runs the action again. If the
+   * thread is interrupted, the next holder also sees {@link #mayHaveRun} as true.
    */
   @Override
   public void close() {
@@ -337,8 +390,8 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Returns a future that completes when the lease has ended, and no result is being recorded in
-   * the background.
+   * Returns a future that completes when the client has no work left for this lease: the lease has
+   * ended, and any background write of its result has succeeded or been given up.
    */
   public CompletableFuture<Void> settled() {
     // Not on the program's executor: the filter admits requests by this.

@@ -2,13 +2,20 @@ package tenure;
 
 import java.util.OptionalLong;
 
-/** The fencing token is stale. Stop the action. */
+/**
+ * Thrown if the caller no longer holds its lease or lock, for example because the lease expired and
+ * another caller took it over. Stop the action, because another holder may be running it.
+ */
 public final class LeaseLostException extends TenureException {
   private static final long serialVersionUID = 1;
 
   private final String reason;
   private final Long currentToken;
 
+  /**
+   * Creates the exception. {@code reason} is a word such as {@code expired} or {@code stolen}, and
+   * {@code currentToken} is the fencing token that now has the key, if known.
+   */
   public LeaseLostException(String reason, OptionalLong currentToken) {
     super("lease_lost", "lease lost: the record is " + reason, null);
     this.reason = reason;
@@ -16,15 +23,18 @@ public final class LeaseLostException extends TenureException {
   }
 
   /**
-   * What a node says: {@code absent}, {@code stolen} or {@code completed}. A {@link Lease} also
-   * says {@code expired} if no heartbeat was answered in time, and {@code released} or {@code
-   * abandoned} after its holder has ended it.
+   * Returns why the lease is no longer held: {@code stolen} (another caller took it over), {@code
+   * absent} (the record is gone), {@code completed} (the key has a result), {@code expired} (it was
+   * not renewed in time), or {@code released} or {@code abandoned} (its own holder ended it).
    */
   public String reason() {
     return reason;
   }
 
-  /** The token that stole or completed the record. */
+  /**
+   * Returns the fencing token of the holder that took over or completed the key, or empty if that
+   * is unknown.
+   */
   public OptionalLong currentToken() {
     return currentToken == null ? OptionalLong.empty() : OptionalLong.of(currentToken);
   }

@@ -1,4 +1,8 @@
 package tenure;
 
-/** The answer to {@link Tenure#tryLease}. A {@link Lease} must be closed. */
+/**
+ * The result of {@link Tenure#tryLease}: a {@link Lease} if the caller now holds the key and must
+ * later close the lease, a {@link Replay} if the key has already completed, or {@link InProgress}
+ * if another caller holds it.
+ */
 public sealed interface Leased permits Lease, Replay, InProgress {}

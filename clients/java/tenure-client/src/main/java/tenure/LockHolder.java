@@ -2,7 +2,7 @@ package tenure;
 
 import java.util.Objects;
 
-/** Who holds a lock, as {@link Tenure#holders} reports it. */
+/** The current holder of a distributed lock, as {@link Tenure#holders} reports it. */
 public final class LockHolder {
   private final long token;
   private final String holder;
@@ -12,12 +12,15 @@ public final class LockHolder {
     this.holder = holder;
   }
 
-  /** The holder's fencing token. */
+  /** Returns the lock holder's fencing token, a number that is larger for each later holder. */
   public long token() {
     return token;
   }
 
-  /** The holder's name, such as an address. Empty if it gave none. */
+  /**
+   * Returns the display name that the lock's holder gave with {@link LockOptions#holder}, such as
+   * its address, or an empty string.
+   */
   public String holder() {
     return holder;
   }

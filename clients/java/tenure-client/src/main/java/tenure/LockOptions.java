@@ -26,19 +26,27 @@ public final class LockOptions {
     this.holder = holder;
   }
 
+  /**
+   * Returns the default lock options: one holder at a time, a 30-second lease, and no limit on
+   * waiting for the lock or holding it.
+   */
   public static LockOptions defaults() {
     return DEFAULTS;
   }
 
   /**
-   * How long to wait for the lock: by default without a limit. Zero tries once. If the lock is
-   * still held after this time, the call throws {@link InProgressException}.
+   * Sets how long to wait for the lock. By default there is no limit, and zero tries once without
+   * waiting. If the lock is still held after this time, the call throws {@link
+   * InProgressException}.
    */
   public LockOptions timeout(Duration timeout) {
     return new LockOptions(options, Time.checked("timeout", timeout), limit, holder);
   }
 
-  /** How many holders are admitted at a time: 1 by default, and at most 256. */
+  /**
+   * Sets how many callers may hold the lock at the same time, from 1 to 256. The default of 1 is a
+   * mutex, and a larger limit makes a semaphore.
+   */
   public LockOptions limit(int limit) {
     if (limit < 1 || limit > MAX_LIMIT) {
       throw new InvalidArgumentException("limit", "must be 1 to " + MAX_LIMIT);
@@ -46,18 +54,29 @@ public final class LockOptions {
     return new LockOptions(options, timeout, limit, holder);
   }
 
-  /** The name that {@link Tenure#holders} shows, such as an address. By default the client's. */
+  /**
+   * Sets the display name under which {@link Tenure#holders} reports this holder to others, such as
+   * its address. The default is the client's holder name.
+   */
   public LockOptions holder(String holder) {
     return new LockOptions(
         options, timeout, limit, Text.wellFormed("holder", requireNonNull(holder, "holder")));
   }
 
-  /** How long the lock stays held after its process has died: 30 s. */
+  /**
+   * Sets the lock's lease: how long the lock stays held without a renewal, and so how long others
+   * wait after the holder crashes. The client renews the lease while the block runs. The default is
+   * 30 seconds.
+   */
   public LockOptions lease(Duration lease) {
     return new LockOptions(options.lease(lease), timeout, limit, holder);
   }
 
-  /** How long the block may run before the lock counts as lost: by default without a limit. */
+  /**
+   * Sets the maximum time that the block may hold the lock. After that time, renewals stop, the
+   * lock counts as lost, and a blocking block's thread is interrupted. By default there is no
+   * limit.
+   */
   public LockOptions maxHold(Duration maxHold) {
     return new LockOptions(options.maxHold(maxHold), timeout, limit, holder);
   }

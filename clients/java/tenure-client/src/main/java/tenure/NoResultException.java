@@ -2,7 +2,10 @@ package tenure;
 
 import java.util.Optional;
 
-/** The action ran before, but its result is not available. Do not run it again. */
+/**
+ * Thrown to a duplicate call if the action has already completed, but its result was not stored or
+ * cannot be deserialized. The side effect has happened, so do not run the action again.
+ */
 public final class NoResultException extends TenureException {
   private static final long serialVersionUID = 1;
 
@@ -19,13 +22,17 @@ public final class NoResultException extends TenureException {
   }
 
   /**
-   * True if the result was too large or could not be encoded; false if the codec cannot read it.
+   * Returns true if the earlier run's result was never stored, because it was too large or could
+   * not be serialized. Returns false if a result is stored, but this call's codec cannot read it.
    */
   public boolean notKept() {
     return notKept;
   }
 
-  /** What the record has instead. */
+  /**
+   * Returns the raw payload in the key's record: the result that the codec could not read, or a
+   * placeholder that says why no result was stored. Returns empty if no payload is available.
+   */
   public Optional<Payload> payload() {
     return Optional.ofNullable(payload);
   }

@@ -1,10 +1,12 @@
 package tenure;
 
 /**
- * The action ran and returned {@link #value()}, but the result is not recorded, or not yet.
+ * Thrown if the action ran and returned {@link #value()}, but the cluster has not stored that
+ * result, or has not confirmed it yet. The exception's cause says why.
  *
- * <p>The cause says why. Unless the lease is lost, the client continues with heartbeats and
- * retries, and {@link Tenure#close()} waits for that.
+ * <p>After a timeout, the client keeps renewing the lease and retrying the write in the background,
+ * and {@link Tenure#close()} waits for that. If the lease was lost, another caller may run the
+ * action again.
  */
 public sealed class NotRecordedException extends TenureException
     permits ResultNotEncodableException, ResultTooLargeException {
@@ -19,16 +21,20 @@ public sealed class NotRecordedException extends TenureException
     this.token = token;
   }
 
-  /** What the action returned. */
+  /** Returns the value that the action returned, which the cluster has not confirmed storing. */
   public final Object value() {
     return value;
   }
 
-  /** The token of the lease under which it ran. */
+  /** Returns the fencing token of the lease under which the action ran. */
   public final long token() {
     return token;
   }
 
+  /**
+   * Returns whether the write of the result may have succeeded, or may still succeed. The action
+   * ran in either case.
+   */
   @Override
   public final boolean canCommit() {
     return getCause() instanceof TenureException cause && cause.canCommit();

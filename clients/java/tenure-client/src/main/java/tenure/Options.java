@@ -6,8 +6,8 @@ import tenure.internal.Defaults;
 import tenure.internal.Time;
 
 /**
- * The options of a call. Each method returns a changed copy, so one can be a constant. A call
- * ignores those that it has no use for.
+ * The options of one call, such as its lease length and TTL. Options are immutable: each method
+ * returns a changed copy. A call ignores the options that do not apply to it.
  */
 public final class Options {
   private static final Options DEFAULTS = new Options();
@@ -39,23 +39,35 @@ public final class Options {
 
   private Options() {}
 
+  /**
+   * Returns the default options: a 30-second lease, results stored for 24 hours, no waiting for
+   * another holder, and no fingerprint.
+   */
   public static Options defaults() {
     return DEFAULTS;
   }
 
-  /** How long the holder is protected without a heartbeat: 30 s. */
+  /**
+   * Sets the lease length: how long the key stays held without a renewal, and so how long other
+   * callers wait after its holder crashes. An action may run longer, because {@code once} renews
+   * the lease. The default is 30 seconds, and the maximum is a day.
+   */
   public Options lease(Duration lease) {
     return with(copy -> copy.lease = Time.checked("lease", lease));
   }
 
   /**
-   * How long the record is kept: a day. It counts from the acquire, and again from the complete.
+   * Sets the time to live of the key's record, counted from the acquire and again from the
+   * completion. A duplicate that arrives later runs the action again. The default is 24 hours.
    */
   public Options ttl(Duration ttl) {
     return with(copy -> copy.ttl = Time.checked("ttl", ttl));
   }
 
-  /** How long to wait for another holder: by default not at all, and at most a day. */
+  /**
+   * Sets how long a duplicate call waits for the key's current holder to finish, before it reports
+   * that the key is in progress. The default is not to wait, and the maximum is a day.
+   */
   public Options waitUpTo(Duration wait) {
     if (Time.checked("wait", wait).compareTo(Defaults.WAIT_MAX) > 0) {
       throw new InvalidArgumentException(
@@ -64,57 +76,76 @@ public final class Options {
     return with(copy -> copy.wait = wait);
   }
 
-  /** The time limit for the call with all its retries, not counting a wait: the client's. */
+  /**
+   * Sets the time limit for each request to the cluster, including its retries. The limit covers
+   * neither the action nor the wait for another holder. The default is the client's timeout,
+   * normally 10 seconds.
+   */
   public Options timeout(Duration timeout) {
     return with(copy -> copy.timeout = Time.checked("timeout", timeout));
   }
 
-  /** A hash of the request, or null: see {@link Fingerprints}. A record with another is refused. */
+  /**
+   * Sets a hash of the request, as 16 to 128 hex digits from {@link Fingerprints}, or null for
+   * none, which is the default. If the key was completed with a different hash, the call throws
+   * {@link FingerprintMismatchException} instead of returning that result.
+   */
   public Options fingerprint(String fingerprint) {
     return with(copy -> copy.fingerprint = fingerprint);
   }
 
   /**
-   * The caller's own id for this try, or null for a new one. A caller that has stored it gets its
-   * own lease again after a crash. Two callers must not share one.
+   * Sets the attempt ID, of 1 to 64 characters. By default, or with null, each call gets a random
+   * ID. A process that restarts and acquires with the same ID gets its own lease back, without
+   * waiting for it to expire. Two concurrent callers must not share an ID.
    */
   public Options attempt(String attempt) {
     return with(copy -> copy.attempt = attempt);
   }
 
-  /** The cluster time after which the command is refused with a {@link TooLateException}. */
+  /**
+   * Sets a deadline, in Unix milliseconds on the cluster's clock. A command that the cluster
+   * processes later changes nothing, and fails with {@link TooLateException}. By default there is
+   * no deadline.
+   */
   public Options notAfterMs(long notAfterMs) {
     return with(copy -> copy.notAfterMs = notAfterMs);
   }
 
   /**
-   * How the lease ends after an error of the action. By default, or with null, it is released if no
-   * holder can have had an effect and the scope is not manual, and else abandoned.
+   * Sets what happens to the key if the action throws. By default, or with null, the record is
+   * deleted ({@link Ending#RELEASE}). The default is {@link Ending#ABANDON} instead if an earlier
+   * attempt may have run, or if the scope has the manual takeover policy.
    */
   public Options onError(Ending onError) {
     return with(copy -> copy.onError = onError);
   }
 
-  /** Whether any node may answer a {@code get}, with a record that may be out of date. */
+  /**
+   * Sets whether {@code get} may read from any node's local copy, which may be out of date. The
+   * default is false: reads see all earlier writes.
+   */
   public Options stale(boolean stale) {
     return with(copy -> copy.stale = stale);
   }
 
   /**
-   * Whether a result that does not read back as an equal value throws {@link
-   * ResultNotEncodableException}. By default the first caller gets its value, and the client logs a
-   * warning.
+   * Sets whether the call throws {@link ResultNotEncodableException} if its result changes when it
+   * is serialized and deserialized. By default the first caller gets its value, and the client only
+   * logs a warning.
    */
   public Options strictResults(boolean strict) {
     return with(copy -> copy.strictResults = strict);
   }
 
   /**
-   * How long an action may run: by default without a limit. After that the lease counts as lost, a
-   * blocking action is interrupted, and the heartbeats stop. The lease is abandoned when the action
-   * has stopped, unless {@link #onError} is {@link Ending#KEEP}. A result that the action still
-   * returns is stored unless another caller has taken over. It applies to {@code once}, {@code
-   * onceMany} and {@code withLease}.
+   * Sets the maximum time that an action of {@code once}, {@code onceMany} or {@code withLease} may
+   * hold its lease. By default there is no limit. After that time, renewals stop, the lease counts
+   * as lost, and a blocking action is interrupted.
+   *
+   * <p>Once the action has stopped, the next caller can take over at once; with {@link #onError}
+   * set to {@link Ending#KEEP}, only after the lease expires. A late result is still stored, unless
+   * another caller has taken over.
    */
   public Options maxHold(Duration maxHold) {
     if (Time.checked("maxHold", maxHold).isZero()) {
@@ -124,33 +155,35 @@ public final class Options {
   }
 
   /**
-   * Whether an {@link OutcomeUnknownException} names its attempt, so that the caller can resume it:
-   * by default it does. With false, the client withdraws the attempt in the background instead, so
-   * the record does not stay held. An {@link #attempt} that you set is never withdrawn.
+   * Sets what happens if an acquire gets no response, and so may have been granted. With true, the
+   * default, the {@link OutcomeUnknownException} has the attempt ID, with which a retry gets that
+   * lease. With false, the client cancels the acquire in the background, so that the key does not
+   * stay held. An acquire with your own {@link #attempt} ID is never cancelled.
    */
   public Options resumable(boolean resumable) {
     return with(copy -> copy.isResumable = resumable);
   }
 
   /**
-   * Whether a blocking {@code once} in a Spring transaction completes its record only after that
-   * has committed, and abandons it after a rollback. Use true if the action writes through the
-   * transaction, and false if it has another effect, such as an email. The default is false, with a
-   * warning in a whole-request receipt.
+   * Sets whether a blocking {@code once} inside a Spring transaction stores its result only after
+   * that transaction commits. After a rollback, the next caller then runs the action again. Use
+   * true if the action writes through the transaction, and false for another side effect, such as
+   * an email. The default is false, and logs a warning inside an HTTP request that has a receipt.
    */
   public Options join(boolean join) {
     return with(copy -> copy.join = join);
   }
 
   /**
-   * Whether {@code once} may return before its result is recorded, which saves one commit. A crash
-   * can then repeat an action whose caller saw success, and other clients briefly see the record in
-   * progress. A later failure is logged, and reported as a {@link ResultWarning}.
+   * Sets whether {@code once} may return before the cluster has stored its result, which saves one
+   * round trip. The default is false. With true, a crash can repeat an action whose caller saw
+   * success, and other clients briefly see the key as in progress. A later failure is logged, and
+   * reported as a {@link ResultWarning}.
    *
-   * <p>The call still waits in a manual scope or a joined transaction, near the end of its lease,
-   * and while completes fail or queue up. An enclosing {@code once} or {@code lock} on the same
-   * thread waits for the result. An asynchronous one waits, up to half its timeout, for all calls
-   * that its client began during its action.
+   * <p>The call still waits in a scope with the manual takeover policy, in a joined SQL
+   * transaction, near the end of its lease, and while writes are failing or backed up. An enclosing
+   * {@code once} or {@code lock} on the same thread waits for the write. An enclosing asynchronous
+   * call waits, for up to half its timeout, for all calls that its client began during its action.
    */
   public Options returnEarly(boolean returnsEarly) {
     return with(copy -> copy.returnsEarly = returnsEarly);

@@ -1,9 +1,10 @@
 package tenure;
 
 /**
- * The result of {@code once}.
+ * The return value of {@code once}: the action's result, and whether the call was a duplicate.
  *
- * @param value what the action returned, here or before. It is null if the record has no result.
- * @param replayed whether the action ran before, and not in this call
+ * @param value what the action returned, in this call or an earlier one; null if it has no result
+ * @param replayed true if the value is the stored result of an earlier call, so the action did not
+ *     run now
  */
 public record Outcome<T>(T value, boolean replayed) {}

@@ -3,11 +3,11 @@ package tenure;
 import java.util.Optional;
 
 /**
- * The command may have committed, or may still commit. It is safe to send it again with the same
- * attempt or token.
+ * Thrown if a command was sent but got no response, so it may have taken effect or may still do so.
+ * It is safe to repeat the command with the same attempt ID or fencing token.
  *
- * <p>The cause, if there is one, is the refusal of a later send. It does not tell what became of
- * the earlier one.
+ * <p>If the exception has a cause, that is the error of a later retry. It does not tell what
+ * happened to the earlier request.
  */
 public final class OutcomeUnknownException extends TenureException {
   private static final long serialVersionUID = 1;
@@ -15,7 +15,10 @@ public final class OutcomeUnknownException extends TenureException {
   private final String detail;
   private final String attempt;
 
-  /** {@code attempt} and {@code seen} may be null. */
+  /**
+   * Creates the exception. {@code attempt} is an acquire's attempt ID, and {@code seen} is the
+   * error of a later retry. Both may be null.
+   */
   public OutcomeUnknownException(String detail, String attempt, TenureException seen) {
     super("outcome_unknown", "the outcome is unknown: " + detail, seen);
     this.detail = detail;
@@ -27,20 +30,25 @@ public final class OutcomeUnknownException extends TenureException {
   }
 
   /**
-   * The attempt of an acquire, for {@link Options#attempt}. Empty if it is not {@linkplain
-   * Options#resumable resumable}.
+   * Returns the attempt ID of the acquire whose outcome is unknown. Pass it to {@link
+   * Options#attempt} on a retry, to get the lease if it was granted. Empty for other commands, and
+   * if {@link Options#resumable} is false.
    */
   public Optional<String> attempt() {
     return Optional.ofNullable(attempt);
   }
 
-  /** The other holder, if a later send of an acquire found one. */
+  /**
+   * Returns the key's current holder if a retry of the acquire found that another caller holds the
+   * lease, and otherwise empty.
+   */
   public Optional<InProgress> inProgress() {
     return getCause() instanceof InProgressException held
         ? Optional.ofNullable(held.inProgress())
         : Optional.empty();
   }
 
+  /** Returns true, because the command may have taken effect, or may still do so. */
   @Override
   public boolean canCommit() {
     return true;

@@ -3,13 +3,16 @@ package tenure;
 import java.util.List;
 
 /**
- * The result of {@code onceMany}.
+ * The return value of {@code onceMany} and {@code onceTogether}: what happened to each item of the
+ * batch.
  *
- * @param items an outcome for each item, in order
+ * @param items one outcome per item, in the order of the input
  */
 public record Outcomes<T>(List<ItemOutcome<T>> items) {
   /**
-   * How many items from the start are done. A consumer commits its offset for these, and no more.
+   * Returns the number of consecutive items, from the start of the batch, whose keys are completed.
+   * A queue consumer can commit its offset past exactly these items, and must receive the rest
+   * again.
    */
   public int committable() {
     return (int) items.stream().takeWhile(ItemOutcome::isDone).count();

@@ -7,9 +7,12 @@ import java.util.Map;
 import java.util.Objects;
 import tenure.internal.Text;
 
-/** A stored result: a body, a media type and text attributes. Null stands for no payload. */
+/**
+ * A serialized result as the cluster stores it: bytes, an optional media type, and text attributes.
+ * Payloads are immutable. Where a payload may be null, null means that there is no result.
+ */
 public final class Payload {
-  /** The most bytes of a body. */
+  /** The maximum size of a stored result's body, in bytes: 1 MiB. */
   public static final int MAX_BYTES = 1024 * 1024;
 
   private static final String NO_RESULT = "application/vnd.tenure.no-result";
@@ -29,20 +32,27 @@ public final class Payload {
     this.attributes = Map.copyOf(attributes);
   }
 
-  /** A payload with a copy of {@code body}. {@code type} may be null. */
+  /**
+   * Creates a result to store, from a copy of {@code body}, its media type or null, and text
+   * attributes that are stored with it.
+   */
   public static Payload of(byte[] body, String type, Map<String, String> attributes) {
     return new Payload(body.clone(), type, attributes);
   }
 
-  /** A payload of text, in UTF-8. */
+  /**
+   * Creates a result to store from {@code text}, encoded as UTF-8, with the media type {@code
+   * text/plain}.
+   */
   public static Payload ofText(String text) {
     byte[] body = Text.wellFormed("payload", text).getBytes(UTF_8);
     return new Payload(body, "text/plain; charset=utf-8", Map.of());
   }
 
   /**
-   * Returns a payload that says that the action ran, and why its result was not kept. The payload
-   * has no part of the result.
+   * Creates a placeholder to store instead of a result that is too large or cannot be serialized,
+   * as {@code why} says. The key then counts as completed, and duplicates get {@link
+   * NoResultException}. The placeholder contains no part of the result.
    */
   public static Payload mark(Throwable why) {
     boolean isLarge = why instanceof PayloadTooLargeException;
@@ -51,26 +61,30 @@ public final class Payload {
     return new Payload(new byte[0], NO_RESULT, Map.of("error", error, UNWRITTEN, reason));
   }
 
-  /** A copy of the body. */
+  /** Returns a copy of the stored result's bytes. */
   public byte[] body() {
     return body.clone();
   }
 
-  /** The bytes of the body. */
+  /** Returns the length of the body in bytes, without the media type and attributes. */
   public int size() {
     return body.length;
   }
 
-  /** The media type, or null. */
+  /** Returns the body's media type, such as {@code application/json}, or null if it has none. */
   public String type() {
     return type;
   }
 
+  /** Returns the text metadata that is stored with the body, as an unmodifiable map. */
   public Map<String, String> attributes() {
     return attributes;
   }
 
-  /** Whether this says that the result was not kept. */
+  /**
+   * Returns whether this payload is only a placeholder: the action completed, but its real result
+   * was not stored, for example because it was too large.
+   */
   public boolean isMark() {
     return NO_RESULT.equals(type) || attributes.containsKey(UNWRITTEN);
   }
@@ -92,7 +106,7 @@ public final class Payload {
     return Objects.hash(Arrays.hashCode(body), type, attributes);
   }
 
-  /** Shows no content, which may be personal. */
+  /** Returns the media type and size, but not the content, which may be personal data. */
   @Override
   public String toString() {
     return "Payload[type=" + type + ", size=" + body.length + "]";

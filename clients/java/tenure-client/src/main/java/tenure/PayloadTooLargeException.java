@@ -1,12 +1,16 @@
 package tenure;
 
-/** The payload is over the limit. The lease is still held: complete with a smaller one. */
+/**
+ * Thrown if a result exceeds the size limit of the cluster or of a gateway, so nothing was stored.
+ * The lease is still held, and you can complete it with a smaller payload.
+ */
 public final class PayloadTooLargeException extends TenureException {
   private static final long serialVersionUID = 1;
 
   private final long limit;
   private final long size;
 
+  /** Creates the exception from the size limit and the refused payload's size, both in bytes. */
   public PayloadTooLargeException(long limit, long size) {
     super(
         "payload_too_large",
@@ -18,12 +22,15 @@ public final class PayloadTooLargeException extends TenureException {
     this.size = size;
   }
 
-  /** The limit, in bytes. It is 0 for a gateway's limit, which is unknown. */
+  /**
+   * Returns the size limit that the payload exceeded, in bytes, or 0 if a gateway refused the
+   * payload and its limit is unknown.
+   */
   public long limit() {
     return limit;
   }
 
-  /** The size, in bytes. */
+  /** Returns the size of the refused payload, in bytes. */
   public long size() {
     return size;
   }

@@ -9,44 +9,56 @@ import java.util.Set;
 import java.util.function.Consumer;
 
 /**
- * Lets a database library own the transaction of a {@linkplain Receipts receipt}. Implement the
- * first three methods, and check them with {@link ReceiptContract}.
+ * Connects a database library other than plain JDBC to {@linkplain Receipts receipts}, the rows
+ * that commit with your writes to make them happen exactly once. Implement {@link #dialect}, {@link
+ * #transaction} and {@link #query}, and test the adapter with {@link ReceiptContract}.
  *
- * @param <Tx> the library's transaction object, which the body receives
+ * @param <Tx> the library's transaction object, which your transaction body receives
  */
 public interface ReceiptAdapter<Tx> {
-  /** {@code postgresql}, {@code mysql} or {@code mariadb}. */
+  /**
+   * Returns the SQL dialect of the database behind {@code transaction}: {@code postgresql}, {@code
+   * mysql} or {@code mariadb}.
+   */
   String dialect(Tx transaction) throws SQLException;
 
   /**
-   * Begins a transaction and calls {@code work} once. Commits if that returns, and otherwise rolls
-   * back and throws. If it can nest in a caller's transaction, also implement {@link #join}.
+   * Begins a database transaction, and calls {@code work} once with it. Commits if {@code work}
+   * returns; otherwise rolls back and rethrows. If this method can nest inside a caller's open
+   * transaction, also implement {@link #join}.
    */
   void transaction(Consumer<Tx> work) throws SQLException;
 
   /**
-   * Runs one statement, and returns its rows, or none if it has no result. The statement has a
-   * {@code ?} for each value. Each value and each column is a string or null.
+   * Runs one SQL statement in {@code transaction}, binding {@code values} to its {@code ?}
+   * placeholders in order. Returns the rows, or an empty list if the statement has none. Each value
+   * and each returned column is a string or null.
    */
   List<Object[]> query(Tx transaction, String sql, String... values) throws SQLException;
 
   /**
-   * Runs a statement without a result, on MySQL. Returning the number of changed rows instead of -1
-   * saves two round trips per receipt.
+   * Runs one SQL statement that returns no rows, on MySQL or MariaDB. Returns the number of changed
+   * rows, or -1 if that is unknown, as the default implementation does. Overriding this method to
+   * return the number saves two round trips per receipt.
    */
   default int execute(Tx transaction, String sql, String... values) throws SQLException {
     query(transaction, sql, values);
     return -1;
   }
 
-  /** Runs the body. An ORM flushes after it, so that the stored result has its generated values. */
+  /**
+   * Runs the application's transaction body, before its result is stored. The default just calls
+   * {@code body}. An adapter for an ORM overrides this method to flush afterwards, so that the
+   * stored result includes generated IDs.
+   */
   default void runBody(Tx transaction, Runnable body) {
     body.run();
   }
 
   /**
-   * The database's error behind an exception: by default its first such cause. Without one, a
-   * failed commit has an unknown outcome.
+   * Extracts the database's {@code SQLException} from an exception of the library. The default
+   * returns the first one in the chain of causes. If a commit fails and this method returns empty,
+   * the commit's outcome counts as unknown.
    */
   default Optional<SQLException> sqlError(Throwable error) {
     Set<Throwable> seen = Collections.newSetFromMap(new IdentityHashMap<>());
@@ -59,37 +71,51 @@ public interface ReceiptAdapter<Tx> {
   }
 
   /**
-   * The caller's transaction, if this one is only a savepoint in it. The record is then completed
-   * after the caller has committed.
+   * Returns the caller's enclosing transaction if {@code transaction} is only a savepoint inside
+   * it. The client then stores the key's result only after that transaction commits. The default
+   * returns empty, for a transaction that commits by itself.
    */
   default Optional<Outer<Tx>> join(Tx transaction) {
     return Optional.empty();
   }
 
-  /** A caller's transaction that outlives the receipt's savepoint. */
+  /**
+   * The application's enclosing SQL transaction, inside which a receipt was written under a
+   * savepoint. An adapter implements this interface to tell the client whether that transaction
+   * commits.
+   */
   @FunctionalInterface
   interface Outer<Tx> {
     /**
-     * Calls {@code report} once, when the transaction has ended: with true if it has committed, and
-     * {@code check} has passed in another transaction after that.
+     * Registers a callback for the end of the enclosing SQL transaction. Call {@code report}
+     * exactly once: with true if the transaction committed and {@code check}, run in a new
+     * transaction afterwards, returns true; otherwise with false.
      */
     void whenEnded(Check<Tx> check, Consumer<Boolean> report);
 
     /**
-     * Prevents the transaction from committing. The database has rolled it back, as MySQL does
-     * after a deadlock, so the caller's later writes must not commit alone. Override this method
-     * unless your library already refuses that commit.
+     * Marks the enclosing SQL transaction so that it cannot commit. The client calls this method
+     * when the database has already rolled that transaction back, as MySQL does after a deadlock,
+     * so that later writes do not commit alone. The default does nothing; override it unless your
+     * library already refuses that commit.
      */
     default void setRollbackOnly() {}
   }
 
-  /** Reads a receipt back, because PostgreSQL can turn a commit into a rollback. */
+  /**
+   * A query that verifies, after a commit, that the receipt row really exists. The check is needed
+   * because PostgreSQL silently rolls back a commit after a caught SQL error.
+   */
   @FunctionalInterface
   interface Check<Tx> {
     boolean passes(Tx transaction) throws SQLException;
   }
 
-  /** The writes that commit with a receipt. It must not commit or roll back the transaction. */
+  /**
+   * Your database writes that commit in one transaction with a receipt, and so happen exactly once.
+   * The body receives the library's transaction object, and returns the result to store. It must
+   * not commit or roll back.
+   */
   @FunctionalInterface
   interface Body<Tx, T, X extends Throwable> {
     T run(Tx transaction) throws SQLException, X;

@@ -17,8 +17,9 @@ import tenure.internal.sql.ReceiptTable;
 import tenure.internal.sql.Session;
 
 /**
- * Checks a {@link ReceiptAdapter} against a real database, from any test framework. It needs the
- * receipt table and two connections, and no Tenure cluster. It deletes the rows that it writes.
+ * A conformance test for your own {@link ReceiptAdapter}, which runs against a real database from
+ * any test framework. The test needs the receipt table and two connections, but no Tenure cluster.
+ * It deletes the rows that it writes.
  */
 public final class ReceiptContract<Tx> {
   private static final long PATIENCE_SECONDS = 30;
@@ -42,14 +43,19 @@ public final class ReceiptContract<Tx> {
     isPostgresql = dialect.equalsIgnoreCase("postgresql");
   }
 
-  /** Throws an {@link AssertionError} that names the first case that fails. */
+  /**
+   * Runs the conformance test of a receipt adapter against its real database, which must have the
+   * table {@code tenure_receipts}. Throws an {@link AssertionError} that names the first case that
+   * fails.
+   */
   public static void verify(ReceiptAdapter<?> adapter) throws SQLException {
     verify(adapter, ReceiptOptions.defaults());
   }
 
   /**
-   * Checks an adapter with the receipt table in the {@linkplain ReceiptOptions#schema schema} that
-   * the options name. Throws an {@link AssertionError} that names the first case that fails.
+   * Runs the conformance test of a receipt adapter against its real database, with the receipt
+   * table in the {@linkplain ReceiptOptions#schema schema} that {@code options} names. Throws an
+   * {@link AssertionError} that names the first case that fails.
    */
   public static void verify(ReceiptAdapter<?> adapter, ReceiptOptions options) throws SQLException {
     new ReceiptContract<>(adapter, options).runAll();

@@ -1,8 +1,9 @@
 package tenure;
 
 /**
- * A {@linkplain Receipts receipt} cannot be written or used: the table is missing, the result
- * cannot be stored, the receipt is unfinished, or its transaction is not known to have committed.
+ * Thrown if a {@linkplain Receipts receipt}, the SQL row that commits with your writes, cannot be
+ * written or used: the table is missing, the result cannot be stored, the existing row has no
+ * result, or the transaction is not known to have committed.
  */
 public final class ReceiptException extends RuntimeException {
   private static final long serialVersionUID = 1;

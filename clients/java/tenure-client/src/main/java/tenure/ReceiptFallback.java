@@ -18,9 +18,10 @@ import tenure.internal.sql.JdbcAdapter;
 import tenure.internal.sql.ReceiptTable;
 
 /**
- * Acquires leases that do not depend on the cluster's availability, for middleware whose whole
- * action commits with a {@linkplain Receipts receipt}. A client has one, from {@link
- * Tenure#fallback}.
+ * Lets middleware keep serving while the cluster is unavailable. In an outage, it hands out
+ * substitute leases, and only the {@linkplain Receipts receipt} in your SQL database prevents
+ * duplicates. That is safe only if all side effects are in the receipt's transaction. Get the
+ * instance from {@link Tenure#fallback}.
  */
 public final class ReceiptFallback {
   /** Refusals for a quota, a rate limit or a permission are decisions, and not outages. */
@@ -45,16 +46,18 @@ public final class ReceiptFallback {
   }
 
   /**
-   * Acquires a record and holds it, or tells why it cannot be held. In an outage, the lease
-   * {@linkplain Lease#isFallback is a fallback}. A finished receipt overrides the cluster's "in
-   * progress" or mismatch; its {@link Replay} has only a payload. Run the action in the lease's
-   * {@code transaction}, with the same {@code database} and {@code receipt}.
+   * Tries to acquire the lease of the key {@code name}, and returns a substitute lease ({@link
+   * Lease#isFallback}) if the cluster is unavailable. Run the action in that lease's {@code
+   * transaction}, with the same {@code database} and {@code receipt}, so that the SQL receipt
+   * prevents duplicates. If the cluster reports the key as held or reused, but the database has a
+   * finished receipt for this request, the result is a {@link Replay} with only its payload.
    *
-   * <p>Beyond the limit, the call waits for the cluster or for a free slot, whichever comes first.
+   * <p>If {@link TenureBuilder#fallbackLimit} is reached, the call waits for the cluster or for a
+   * free slot.
    *
-   * @throws RefusedException {@code too_many_running}, if neither came within the client's timeout,
-   *     or the cluster has been unreachable for longer than that; or if the key is in fallback
-   *     already, and the options have no wait
+   * @throws RefusedException with the code {@code too_many_running} if that wait exceeds the
+   *     client's timeout, or the outage already has; or if the key already has a substitute lease,
+   *     and {@code options} allows no wait
    */
   public Leased tryLease(Name name, Options options, DataSource database, ReceiptOptions receipt) {
     requireNonNull(database, "database");
@@ -221,10 +224,12 @@ public final class ReceiptFallback {
   }
 
   /**
-   * Reads a finished receipt without a lock. Empty if there is none, the read fails or exceeds the
-   * fallback's timeout, or the limit is reached.
+   * Looks up the result of the key {@code name} in the SQL receipt table, without locking a row or
+   * contacting the cluster. Returns empty if there is no finished receipt, and also if the read
+   * fails, exceeds {@link TenureBuilder#fallbackTimeout}, or would exceed {@link
+   * TenureBuilder#fallbackLimit}.
    *
-   * @throws FingerprintMismatchException if the receipt belongs to another request
+   * @throws FingerprintMismatchException if the receipt was written for a different request
    */
   public Optional<Replay> find(
       Name name, String fingerprint, DataSource database, ReceiptOptions receipt) {

@@ -9,7 +9,10 @@ import java.util.Set;
 import tenure.internal.Time;
 import tenure.internal.sql.Transaction;
 
-/** The options of {@link Lease#transaction}. They are immutable: each method returns a copy. */
+/**
+ * The options of a SQL transaction with a receipt, as in {@link Lease#transaction}. Options are
+ * immutable: each method returns a changed copy.
+ */
 public final class ReceiptOptions {
   /** It has a control character, so no program's step has this name. */
   static final String REQUEST_STEP = "\u001frequest";
@@ -40,21 +43,26 @@ public final class ReceiptOptions {
     this.guardsConnection = guardsConnection;
   }
 
+  /**
+   * Returns the default receipt options: the connection's own schema and isolation level, no step
+   * name, and a wait of 5 seconds for a concurrent transaction with the same key.
+   */
   public static ReceiptOptions defaults() {
     return DEFAULTS;
   }
 
   /**
-   * Returns a copy with the reserved step under which a middleware stores the response to a whole
-   * request.
+   * Returns a copy for the receipt in which a middleware stores a whole HTTP response. That receipt
+   * has a reserved step name, so it never collides with the handler's own receipts.
    */
   public ReceiptOptions wholeRequest() {
     return new ReceiptOptions(REQUEST_STEP, wait, schema, isolation, equivalents, guardsConnection);
   }
 
   /**
-   * Returns a copy with which a receipt also replays if it has one of these fingerprints. A
-   * middleware passes the other fingerprints that one request can have.
+   * Returns a copy with which an existing receipt is also replayed if its fingerprint (request
+   * hash) is one of {@code fingerprints}, instead of being refused as a different request.
+   * Middleware passes the hashes of equivalent forms of the request.
    */
   public ReceiptOptions accepting(String... fingerprints) {
     return new ReceiptOptions(
@@ -68,7 +76,10 @@ public final class ReceiptOptions {
         || equivalents.stream().anyMatch(stored::equalsIgnoreCase);
   }
 
-  /** Each further receipt under one lease needs its own name. The default is empty. */
+  /**
+   * Sets the step name, which tells apart several receipt transactions for the same key. Each step
+   * runs exactly once, and needs its own name. The default is the empty string.
+   */
   public ReceiptOptions step(String step) {
     if (!requireNonNull(step, "step").matches("[^\\p{Cc}\\p{Cs}]{0,64}")) {
       throw new InvalidArgumentException(
@@ -77,7 +88,11 @@ public final class ReceiptOptions {
     return new ReceiptOptions(step, wait, schema, isolation, equivalents, guardsConnection);
   }
 
-  /** How long to wait for another holder's open transaction: 5 s. It does not apply to the body. */
+  /**
+   * Sets how long to wait while another holder's SQL transaction for the same key is still open,
+   * before the call throws {@link InProgressException}. The default is 5 seconds. The limit does
+   * not apply to your own statements.
+   */
   public ReceiptOptions waitUpTo(Duration wait) {
     if (Time.checked("wait", wait).compareTo(Duration.ofDays(1)) > 0) {
       throw new InvalidArgumentException("wait", "must be at most a day");
@@ -86,8 +101,8 @@ public final class ReceiptOptions {
   }
 
   /**
-   * The schema of the table, or on MySQL its database. It is a plain name, and is quoted. By
-   * default the connection decides.
+   * Sets the database schema that contains the table {@code tenure_receipts}, or on MySQL its
+   * database. Pass the name without quotes. The default is the connection's current schema.
    */
   public ReceiptOptions schema(String schema) {
     if (requireNonNull(schema, "schema").isEmpty() || schema.indexOf('\0') >= 0) {
@@ -97,20 +112,21 @@ public final class ReceiptOptions {
   }
 
   /**
-   * Set this if the body shares its connection with other threads. The connection and its
-   * statements then fail as soon as the body has ended. By default they fail once the connection is
-   * closed, so a statement between the rollback and the close can commit.
+   * Sets whether the body's JDBC connection and its statements fail as soon as the body has ended.
+   * Turn this on if the body shares the connection with other threads. By default they work until
+   * the connection is closed, so a late statement after a rollback could commit.
    *
-   * <p>The guarded connection is a proxy: use {@link Connection#unwrap} instead of a cast. A
-   * connection or a transaction of the caller is never guarded.
+   * <p>A guarded connection is a proxy: use {@link Connection#unwrap} instead of a cast. A
+   * connection or transaction that the caller supplied is never guarded.
    */
   public ReceiptOptions guardConnection(boolean guards) {
     return new ReceiptOptions(step, wait, schema, isolation, equivalents, guards);
   }
 
   /**
-   * The isolation level, such as {@link Connection#TRANSACTION_SERIALIZABLE}. By default the
-   * connection's. A caller's transaction with a lower level is refused.
+   * Sets the isolation level of the receipt's SQL transaction, as a JDBC constant such as {@link
+   * Connection#TRANSACTION_SERIALIZABLE}. The default is the connection's level. The call throws if
+   * it would join an open transaction that has a lower level.
    */
   public ReceiptOptions isolation(int level) {
     if (Integer.bitCount(level) != 1 || level < 0 || level > Connection.TRANSACTION_SERIALIZABLE) {

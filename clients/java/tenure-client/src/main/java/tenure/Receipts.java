@@ -10,8 +10,9 @@ import tenure.internal.sql.ReceiptTable;
 import tenure.internal.sql.Transaction;
 
 /**
- * The table {@code tenure_receipts}. A receipt is a row that {@link Lease#transaction} commits
- * together with an effect. It holds the result, and suppresses its key until it is swept.
+ * Exactly-once writes to a SQL database. A receipt is a row in the table {@code tenure_receipts}
+ * that commits in the same transaction as your writes, and holds their result. A later transaction
+ * with the same key returns that result instead of running, until {@link #sweep} deletes the row.
  */
 public final class Receipts {
   /** No receipt is older, and each database can subtract this from today. */
@@ -20,10 +21,11 @@ public final class Receipts {
   private Receipts() {}
 
   /**
-   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
-   * receipt}, or returns the result of an existing receipt. No lease or cluster is involved, and
-   * {@code fingerprint} may be null. {@link Lease#transaction} uses the same row, so each replays
-   * the other's receipt.
+   * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
+   * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
+   * receipt} row. If that row already exists, returns the stored result without running {@code
+   * body}. {@code fingerprint} is a request hash that must match the row's, or null. {@link
+   * Lease#transaction} uses the same row, so either method replays the other's result.
    */
   public static <T, X extends Throwable> T transaction(
       DataSource database,
@@ -37,9 +39,11 @@ public final class Receipts {
   }
 
   /**
-   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
-   * receipt}, or returns the result of an existing receipt. No lease or cluster is involved, and
-   * {@code fingerprint} may be null. The result is stored as JSON, with the default options.
+   * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
+   * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
+   * receipt} row. If that row already exists, returns the stored result without running {@code
+   * body}. {@code fingerprint} is a request hash that must match the row's, or null. The result is
+   * stored as JSON.
    */
   public static <T, X extends Throwable> T transaction(
       DataSource database, Name name, String fingerprint, Class<T> type, TransactionBody<T, X> body)
@@ -49,9 +53,11 @@ public final class Receipts {
   }
 
   /**
-   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
-   * receipt}, or returns the result of an existing receipt. No lease or cluster is involved, and
-   * {@code fingerprint} may be null. The connection must be in auto-commit mode, and stays open.
+   * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
+   * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
+   * receipt} row. If that row already exists, returns the stored result without running {@code
+   * body}. {@code fingerprint} is a request hash that must match the row's, or null. The connection
+   * must be in auto-commit mode, and stays open.
    */
   public static <T, X extends Throwable> T transaction(
       Connection database,
@@ -65,10 +71,11 @@ public final class Receipts {
   }
 
   /**
-   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
-   * receipt}, or returns the result of an existing receipt. No lease or cluster is involved, and
-   * {@code fingerprint} may be null. The adapter's database library owns the transaction, and the
-   * body receives its transaction object.
+   * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
+   * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
+   * receipt} row. If that row already exists, returns the stored result without running {@code
+   * body}. {@code fingerprint} is a request hash that must match the row's, or null. The adapter's
+   * database library runs the transaction, and {@code body} receives its transaction object.
    */
   public static <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database,
@@ -82,37 +89,44 @@ public final class Receipts {
   }
 
   /**
-   * The statements that create the table in {@code postgresql}, {@code mysql} or {@code mariadb}.
+   * Returns the SQL statements that create the table {@code tenure_receipts}, for your migration.
+   * {@code dialect} is {@code postgresql}, {@code mysql} or {@code mariadb}. Nothing is executed.
    */
   public static String schema(String dialect) {
     return schema(dialect, ReceiptOptions.defaults());
   }
 
   /**
-   * Returns the statements that create the receipt table for {@code postgresql}, {@code mysql} or
-   * {@code mariadb}, in the {@linkplain ReceiptOptions#schema schema} that the options name.
+   * Returns the SQL statements that create the table {@code tenure_receipts} in the {@linkplain
+   * ReceiptOptions#schema schema} that {@code options} names. {@code dialect} is {@code
+   * postgresql}, {@code mysql} or {@code mariadb}. Nothing is executed.
    */
   public static String schema(String dialect, ReceiptOptions options) {
     return ReceiptTable.of("dialect", dialect, options.schema).schema();
   }
 
   /**
-   * Deletes the receipts that are older than {@code olderThan}, and returns their number. Each
-   * batch of 1000 has its own transaction.
+   * Deletes the rows of {@code tenure_receipts} that were written more than {@code olderThan} ago,
+   * and returns their number. Their keys are then no longer protected by a receipt. The rows are
+   * deleted in transactions of 1000.
    */
   public static long sweep(DataSource database, Duration olderThan) throws SQLException {
     return sweep(database, olderThan, 1000);
   }
 
-  /** Deletes old receipts, in one transaction for each batch. Returns their number. */
+  /**
+   * Deletes the rows of {@code tenure_receipts} that were written more than {@code olderThan} ago,
+   * and returns their number. Their keys are then no longer protected by a receipt. Each
+   * transaction deletes up to {@code batch} rows.
+   */
   public static long sweep(DataSource database, Duration olderThan, int batch) throws SQLException {
     return sweep(database, olderThan, batch, ReceiptOptions.defaults());
   }
 
   /**
-   * Deletes the receipts that are older than {@code olderThan}, and returns their number. Each
-   * batch has its own transaction. The table is in the {@linkplain ReceiptOptions#schema schema}
-   * that the options name.
+   * Deletes the rows of {@code tenure_receipts} that were written more than {@code olderThan} ago,
+   * and returns their number. Their keys are then no longer protected by a receipt. Each
+   * transaction deletes up to {@code batch} rows. {@code options} names the table's schema.
    */
   public static long sweep(
       DataSource database, Duration olderThan, int batch, ReceiptOptions options)
@@ -122,8 +136,9 @@ public final class Receipts {
   }
 
   /**
-   * Deletes the receipts that are older than {@code olderThan}, and returns their number. Each
-   * batch has its own transaction, which the adapter begins.
+   * Deletes the rows of {@code tenure_receipts} that were written more than {@code olderThan} ago,
+   * and returns their number. Their keys are then no longer protected by a receipt. The adapter
+   * begins one transaction per {@code batch} rows, so call this method outside a transaction.
    */
   public static <Tx> long sweep(
       ReceiptAdapter<Tx> database, Duration olderThan, int batch, ReceiptOptions options)

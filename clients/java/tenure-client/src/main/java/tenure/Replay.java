@@ -1,16 +1,23 @@
 package tenure;
 
 /**
- * The action ran before.
+ * The response to a duplicate: the key's action has already completed, and must not run again.
+ * Times are Unix milliseconds on the cluster's clock.
  *
- * @param payload its result, or null if the record has none
+ * @param token the fencing token of the holder that completed the key
+ * @param payload the stored result, or null if the key was completed without one
+ * @param completedMs when the key was completed
+ * @param expiresMs when the result expires, after which the action can run again
+ * @param at the log position and time of the response
  */
 public record Replay(long token, Payload payload, long completedMs, long expiresMs, At at)
     implements AcquireOutcome, AcquireAllOutcome, Leased, Waited {
   /**
-   * Decodes the stored result. Returns null if the record was completed without a result.
+   * Deserializes the result that the earlier run stored. Returns null if the key was completed
+   * without a result.
    *
-   * @throws NoResultException if it was not kept, or if the codec cannot read it
+   * @throws NoResultException if the result could not be stored at the time, or {@code codec}
+   *     cannot read it
    */
   public <T> T value(Codec<T> codec) {
     return Results.decode(codec, payload);

@@ -1,8 +1,9 @@
 package tenure;
 
 /**
- * The codec cannot encode the result. The record is completed with a mark, so the action does not
- * run again. Duplicates get a {@link NoResultException}.
+ * Thrown if the action ran, but its result cannot be serialized. {@link #value()} has the result.
+ * The key is still marked as completed, so the action does not run again, and duplicates get {@link
+ * NoResultException}.
  */
 public final class ResultNotEncodableException extends NotRecordedException {
   private static final long serialVersionUID = 1;

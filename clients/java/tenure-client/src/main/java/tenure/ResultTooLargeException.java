@@ -1,11 +1,12 @@
 package tenure;
 
 /**
- * The result is over the limit of a payload. The record is completed with a mark, and duplicates
- * get a {@link NoResultException}.
+ * Thrown if the action ran, but its serialized result exceeds the size limit, normally 1 MiB.
+ * {@link #value()} has the result. The key is still marked as completed, and duplicates get {@link
+ * NoResultException}.
  *
- * <p>After {@code once}, the mark waits, so that {@link #lease()} can record a smaller result. It
- * is written when that lease or the client is closed, or after one more lease.
+ * <p>After {@code once}, you can first store a smaller result through {@link #lease()}. That chance
+ * ends when you close the lease or the client, or after one more lease period.
  */
 public final class ResultTooLargeException extends NotRecordedException {
   private static final long serialVersionUID = 1;
@@ -17,7 +18,10 @@ public final class ResultTooLargeException extends NotRecordedException {
     this.lease = lease;
   }
 
-  /** The lease under which the action ran. */
+  /**
+   * Returns the lease under which the action ran. After {@code once}, the lease is still held for
+   * one more lease period, so you can complete it with a smaller result.
+   */
   public Lease lease() {
     return lease;
   }

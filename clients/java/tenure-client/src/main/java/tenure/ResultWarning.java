@@ -1,6 +1,10 @@
 package tenure;
 
-/** A result that duplicates will not get as it was returned. The first caller got it unchanged. */
+/**
+ * A warning that duplicate calls will not get an action's result exactly as it was returned, for
+ * example because serialization changes it. The first caller got the original value. Receive
+ * warnings with {@link TenureBuilder#resultListener}.
+ */
 public final class ResultWarning {
   private final String scope;
 
@@ -29,14 +33,16 @@ public final class ResultWarning {
     return new ResultWarning(scope, null, why);
   }
 
+  /** Returns the scope (namespace) of the key whose result caused the warning. */
   public String scope() {
     return scope;
   }
 
   /**
-   * {@code other_type} if duplicates get the same data with other Java types, {@code unreadable} if
-   * the result is stored and cannot be decoded, or {@code not_kept} if it is not stored. It is
-   * {@code not_recorded} if the call returned early, and its result was then refused or given up.
+   * Returns what is wrong with the result: {@code other_type} if duplicates get the same data as
+   * other Java types, {@code unreadable} if it is stored but cannot be deserialized, {@code
+   * not_kept} if a placeholder is stored instead, or {@code not_recorded} if its background write
+   * failed after {@link Options#returnEarly}.
    */
   public String reason() {
     if (kind == null) {

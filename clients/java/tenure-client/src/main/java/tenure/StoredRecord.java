@@ -3,7 +3,10 @@ package tenure;
 import java.time.Duration;
 import java.util.Optional;
 
-/** A record, as a read has seen it. */
+/**
+ * The state of a key as {@code get} read it: {@link Held} if its action has started but not
+ * completed, or {@link Complete}.
+ */
 public sealed interface StoredRecord {
   long token();
 
@@ -13,7 +16,19 @@ public sealed interface StoredRecord {
 
   At at();
 
-  /** A record in progress. Its lease may have run out. */
+  /**
+   * The record of a key whose action has started but not completed. Its lease may have expired.
+   * Times are Unix milliseconds on the cluster's clock.
+   *
+   * @param token the holder's fencing token
+   * @param holder the holder's display name, or empty
+   * @param fingerprint the holder's request hash, if it sent one
+   * @param acquiredMs when the lease was granted
+   * @param leaseUntilMs when the lease expires, unless it is renewed
+   * @param leaseLeft the time until the lease expires; zero if it has expired
+   * @param ttlUntilMs when the record's time to live ends
+   * @param at the log position and time of the response
+   */
   record Held(
       long token,
       String holder,
@@ -25,7 +40,18 @@ public sealed interface StoredRecord {
       At at)
       implements StoredRecord {}
 
-  /** A complete record. {@code payload} is null if it has no result. */
+  /**
+   * The record of a key whose action has completed. Times are Unix milliseconds on the cluster's
+   * clock.
+   *
+   * @param token the fencing token of the holder that completed the key
+   * @param holder that holder's display name, or empty
+   * @param fingerprint that holder's request hash, if it sent one
+   * @param payload the stored result, or null if there is none
+   * @param completedMs when the key was completed
+   * @param expiresMs when the record expires, after which the action can run again
+   * @param at the log position and time of the response
+   */
   record Complete(
       long token,
       String holder,

@@ -5,6 +5,7 @@ import static java.util.Objects.requireNonNull;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.BiFunction;
 import java.util.function.Function;
@@ -14,7 +15,9 @@ import tenure.internal.Limits;
 import tenure.internal.Time;
 
 /**
- * A client of one cluster. Make one, share it in the process, and close it before the exit.
+ * A client of a Tenure cluster, which suppresses duplicate operations and provides distributed
+ * locks. Create one client per process, share it between threads, and close it before the process
+ * exits.
  *
  * <pre>{@code
  * try (Tenure tenure = Tenure.connect("localhost:7601")) {
@@ -22,9 +25,9 @@ import tenure.internal.Time;
  * }
  * }</pre>
  *
- * <p>Its methods block, also on virtual threads; {@link #async()} has them with futures. Calls that
- * are in flight together share requests. An interrupt ends a call with an exception, and the
- * thread's interrupt status stays set.
+ * <p>The methods block, and work on virtual threads. {@link #async()} offers them with futures.
+ * Concurrent calls are batched. An interrupt ends a call with an exception, and the thread's
+ * interrupt status stays set.
  */
 public final class Tenure implements AutoCloseable {
   private final Cluster cluster;
@@ -35,11 +38,16 @@ public final class Tenure implements AutoCloseable {
     async = new AsyncTenure(cluster);
   }
 
-  /** A client with the default settings. Without endpoints, it reads {@code TENURE_ENDPOINTS}. */
+  /**
+   * Creates a client with the default settings for the nodes at {@code endpoints}, each given as
+   * {@code host:port}. Without arguments, the addresses come from the environment variable {@code
+   * TENURE_ENDPOINTS}. The connection is opened by the first call.
+   */
   public static Tenure connect(String... endpoints) {
     return builder().endpoints(endpoints).build();
   }
 
+  /** Returns a builder for a client with custom settings, such as timeouts, TLS or listeners. */
   public static TenureBuilder builder() {
     return new TenureBuilder();
   }
@@ -50,8 +58,8 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Returns the source of leases for middleware that keeps serving from its receipts while the
-   * cluster is unavailable.
+   * Returns this client's {@link ReceiptFallback}, with which middleware keeps serving while the
+   * cluster is unavailable, relying only on receipts in its SQL database to prevent duplicates.
    */
   public ReceiptFallback fallback() {
     return cluster.fallback;
@@ -68,14 +76,19 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Runs an action once for a name, on the calling thread. Duplicates get what it returned.
+   * Runs {@code action} on the calling thread unless it has already completed for the key {@code
+   * name}, and stores its result with {@code codec}. Later calls with that key, from any process,
+   * return the stored result.
    *
-   * <p>Heartbeats hold the record meanwhile. If the action throws, the lease ends as {@link
-   * Lease#end(Throwable)} says, and the caller gets the same exception.
+   * <p>The key's lease is renewed while the action runs. If the action throws, the caller gets that
+   * exception, nothing is stored, and the next call runs the action again. The action can also run
+   * again after a crash: see {@link Lease#mayHaveRun}.
    *
-   * @throws InProgressException if another holder still has the record after the wait
-   * @throws NoResultException if the action ran before, and its result cannot be had
-   * @throws NotRecordedException if the action has returned, and its result is not recorded yet
+   * @throws InProgressException if another call is still running the action after {@link
+   *     Options#waitUpTo}
+   * @throws NoResultException if the action has already completed, but its result is unavailable
+   * @throws NotRecordedException if the action returned, but the cluster has not confirmed storing
+   *     its result
    */
   public <T, X extends Throwable> Outcome<T> once(
       Name name, Codec<T> codec, Options options, Action<T, X> action) throws X {
@@ -99,8 +112,10 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Runs an action once for a name, and stores its result as JSON. Duplicates get that result, or
-   * an {@link InProgressException} while the action runs.
+   * Runs {@code action} unless it has already completed for the key {@code name}, and stores its
+   * result as JSON. Later calls with that key return the stored result. A call that finds the
+   * action still running throws {@link InProgressException}. If the action throws, the next call
+   * runs it again.
    */
   public <T, X extends Throwable> Outcome<T> once(
       Name name, Class<T> type, Options options, Action<T, X> action) throws X {
@@ -108,8 +123,10 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Runs an action once for a name with the default options, and stores its result as JSON.
-   * Duplicates get that result, or an {@link InProgressException} while the action runs.
+   * Runs {@code action} unless it has already completed for the key {@code name}, and stores its
+   * result as JSON for 24 hours. Later calls with that key return the stored result. A call that
+   * finds the action still running throws {@link InProgressException}. If the action throws, the
+   * next call runs it again.
    */
   public <T, X extends Throwable> Outcome<T> once(Name name, Class<T> type, Action<T, X> action)
       throws X {
@@ -117,8 +134,10 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Runs an action without a result once for a name. Java discards the value of the lambda, so the
-   * action itself must wait for a future or a publisher that it makes.
+   * Runs {@code action} unless it has already completed for the key {@code name}. No result is
+   * stored: later calls with that key just skip the action. A call that finds the action still
+   * running throws {@link InProgressException}. If the action throws, the next call runs it again.
+   * The action must itself wait for any future that it starts.
    */
   public <X extends Throwable> Outcome<Void> once(
       Name name, Options options, Action.Plain<X> action) throws X {
@@ -134,19 +153,22 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Runs an action without a result once for a name, with the default options. Duplicates are
-   * skipped, or get an {@link InProgressException} while the action runs.
+   * Runs {@code action} unless it has already completed for the key {@code name}. No result is
+   * stored: for 24 hours, later calls with that key just skip the action. A call that finds the
+   * action still running throws {@link InProgressException}. If the action throws, the next call
+   * runs it again.
    */
   public <X extends Throwable> Outcome<Void> once(Name name, Action.Plain<X> action) throws X {
     return once(name, Options.defaults(), action);
   }
 
   /**
-   * Runs an action once for each of any number of items, and returns an outcome for each item.
-   * Items with one name run once.
+   * Deduplicates a batch of any size: runs {@code action}, in order, for each item whose key has
+   * not completed before, and stores each result. Items with the same key run once. Returns one
+   * outcome per item.
    *
-   * <p>The records are acquired in batches, and the action runs for each new one, in order. An
-   * exception concerns only its item. An interrupt or an {@link Error} ends the whole call.
+   * <p>An exception from the action fails only its own item. An interrupt or an {@link Error} ends
+   * the whole call.
    */
   public <I, T> Outcomes<T> onceMany(
       Items<I> items, Codec<T> codec, Options options, Action.ForItem<I, T> action) {
@@ -154,41 +176,56 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Runs one action, such as a bulk insert, for all items that are new, and returns an outcome for
-   * each item. If the action throws, all its records are abandoned.
+   * Deduplicates a batch with one action, such as a bulk insert, for all items whose keys have not
+   * completed before. Returns one outcome per item. If the action throws, all its leases are
+   * abandoned, so a retry runs it again with {@code mayHaveRun()} true.
    */
   public <I, T> Outcomes<T> onceTogether(
       Items<I> items, Codec<T> codec, Options options, Action.ForAll<I, List<T>> action) {
     return new Many<>(cluster, items, codec, options).together(requireNonNull(action, "action"));
   }
 
-  /** Acquires a record and holds it, with heartbeats; or tells why it cannot be held. */
+  /**
+   * Tries to acquire the lease of the key {@code name}. Returns a {@link Lease}, which is renewed
+   * in the background until you end it; a {@link Replay} if the key has already completed; or
+   * {@link InProgress} if another caller holds the lease.
+   */
   public Leased tryLease(Name name, Options options) {
     Futures.checkInterrupt();
     return new Claim(cluster, name, options, cluster.trace()).await();
   }
 
   /**
-   * Acquires a record and holds it, with heartbeats, until the lease ends.
+   * Acquires the lease of the key {@code name}, and renews it in the background until you complete,
+   * release or close it.
    *
-   * @throws InProgressException if another holder still has the record after the wait
-   * @throws AlreadyCompleteException if the record has a result
+   * @throws InProgressException if another caller still holds the lease after {@link
+   *     Options#waitUpTo}
+   * @throws AlreadyCompleteException if the key has already completed
    */
   public Lease lease(Name name, Options options) {
     return Claim.leaseOf(tryLease(name, options));
   }
 
   /**
-   * Acquires a record, and holds it with heartbeats until the lease ends. Throws {@link
-   * InProgressException} or {@link AlreadyCompleteException} if the record is taken.
+   * Acquires a 30-second lease of the key {@code name} without waiting, and renews it in the
+   * background until you complete, release or close it.
+   *
+   * @throws InProgressException if another caller holds the lease
+   * @throws AlreadyCompleteException if the key has already completed
    */
   public Lease lease(Name name) {
     return lease(name, Options.defaults());
   }
 
   /**
-   * Holds a record while an action runs, as a lock. Unlike {@link Lease#close()}, this learns how
-   * the action ended: if it returns without a complete, the record is released.
+   * Runs {@code action} while holding the lease of the key {@code name}, and returns its value
+   * without storing it. If the action returns and has not called {@link Lease#complete}, the record
+   * is deleted, so the key can be used again.
+   *
+   * @throws InProgressException if another caller still holds the lease after {@link
+   *     Options#waitUpTo}
+   * @throws AlreadyCompleteException if the key has already completed
    */
   public <T, X extends Throwable> T withLease(Name name, Options options, Action<T, X> action)
       throws X {
@@ -200,11 +237,13 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Waits for a lock, in FIFO order, and runs a block under it on the calling thread. The lock is
-   * released when the block returns or throws. It is not reentrant. If the lock is lost, the thread
-   * is interrupted; that interrupt is cleared before this returns.
+   * Waits for the distributed lock {@code name} in FIFO order, and runs {@code block} on the
+   * calling thread while holding it. The lock is released when the block returns or throws, and is
+   * not reentrant. If the lock is lost, the thread is interrupted; that interrupt is cleared before
+   * this method ends.
    *
-   * @throws InProgressException if the lock is still held after {@link LockOptions#timeout}
+   * @throws InProgressException if another caller still holds the lock after {@link
+   *     LockOptions#timeout}
    * @throws LeaseLostException if the lock was lost before the block ended
    * @throws CancellationException if the client is closed during the wait
    */
@@ -220,14 +259,25 @@ public final class Tenure implements AutoCloseable {
         });
   }
 
-  /** A mutex, with the default options. */
+  /**
+   * Waits without a time limit for the distributed mutex {@code name}, and runs {@code block} on
+   * the calling thread while holding it. The lock is released when the block returns or throws, and
+   * is not reentrant. If the lock is lost, the thread is interrupted, and the call throws {@link
+   * LeaseLostException}.
+   */
   public <X extends Throwable> void lock(Name name, HeldLock.Block<X> block) throws X {
     lock(name, LockOptions.defaults(), block);
   }
 
   /**
-   * Waits for a lock, runs a block under it on the calling thread, and returns the block's result.
-   * See {@link #lock(Name, LockOptions, HeldLock.Block)} for a lost lock and the exceptions.
+   * Waits for the distributed lock {@code name} in FIFO order, runs {@code block} on the calling
+   * thread while holding it, and returns the block's value. The lock is released when the block
+   * returns or throws, and is not reentrant.
+   *
+   * @throws InProgressException if another caller still holds the lock after {@link
+   *     LockOptions#timeout}
+   * @throws LeaseLostException if the lock was lost before the block ended, which also interrupts
+   *     the block
    */
   public <T, X extends Throwable> T withLock(
       Name name, LockOptions options, HeldLock.Call<T, X> block) throws X {
@@ -242,25 +292,40 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * The current holder of a lock, or none, and then each change. The stream is endless and
-   * sequential, and blocks until the next change. It may skip a short-lived holder. It throws if
-   * the cluster is unreachable for the client's timeout.
+   * Watches who holds the lock {@code name}, as for leader election. The stream's first element is
+   * the current holder, or empty if the lock is free. Each later element blocks until the holder
+   * changes, and may skip a short-lived holder. The stream never ends, but throws if the cluster is
+   * unreachable for the client's timeout.
    */
   public Stream<Optional<LockHolder>> holders(Name name) {
     return new HolderWatch(cluster, name).stream();
   }
 
-  /** Acquires a record, and sends no heartbeats. All sends of the call carry the same attempt. */
+  /**
+   * Sends one low-level acquire for the key {@code name}. The outcome is {@link Acquired} with a
+   * fencing token, {@link Replay} if the key has already completed, or {@link InProgress} if
+   * another caller holds it. The lease is not renewed automatically: call {@code extend}, and then
+   * {@code complete} or {@code release}.
+   */
   public AcquireOutcome acquire(Name name, Options options) {
     return acquiring(Target.one(name), options, cluster.commands::acquireOne);
   }
 
-  /** Acquires a record, or tells that it is in progress or complete. No heartbeats are sent. */
+  /**
+   * Sends one low-level acquire for the key {@code name}. The outcome is {@link Acquired} with a
+   * fencing token, {@link Replay} if the key has already completed, or {@link InProgress} if
+   * another caller holds it. The lease is not renewed automatically: call {@code extend}, and then
+   * {@code complete} or {@code release}. The lease lasts 30 seconds.
+   */
   public AcquireOutcome acquire(Name name) {
     return acquire(name, Options.defaults());
   }
 
-  /** Completes a record with the result of its action. {@code payload} may be null. */
+  /**
+   * Stores {@code payload}, which may be null, as the result of the key {@code name}, and ends its
+   * lease. Duplicates then get that result. {@code token} is the fencing token from {@code
+   * acquire}. Throws {@link LeaseLostException} if another caller has taken over.
+   */
   public Completed complete(Name name, long token, Payload payload, Options options) {
     return write(
         options,
@@ -268,14 +333,19 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Completes the record that {@code token} holds with its action's result. {@code payload} may be
-   * null.
+   * Stores {@code payload}, which may be null, as the result of the key {@code name}, and ends its
+   * lease. Duplicates then get that result. {@code token} is the fencing token from {@code
+   * acquire}. Throws {@link LeaseLostException} if another caller has taken over.
    */
   public Completed complete(Name name, long token, Payload payload) {
     return complete(name, token, payload, Options.defaults());
   }
 
-  /** Extends a lease to at least {@code lease} from now. This is the heartbeat. */
+  /**
+   * Renews the lease of the key {@code name}, so that it lasts at least {@code lease} from now.
+   * {@code token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if
+   * another caller has taken over.
+   */
   public Extended extend(Name name, long token, Duration lease, Options options) {
     return write(
         options,
@@ -286,12 +356,20 @@ public final class Tenure implements AutoCloseable {
                 .thenApply(Commands.Timed::answer));
   }
 
-  /** Extends the lease that {@code token} holds to at least {@code lease} from now. */
+  /**
+   * Renews the lease of the key {@code name}, so that it lasts at least {@code lease} from now.
+   * {@code token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if
+   * another caller has taken over.
+   */
   public Extended extend(Name name, long token, Duration lease) {
     return extend(name, token, lease, Options.defaults());
   }
 
-  /** Deletes a record in progress. The next caller runs the action as the first. */
+  /**
+   * Gives up the lease of the key {@code name}, and deletes its record. The next caller runs the
+   * action with {@code mayHaveRun()} false. {@code token} is the fencing token from {@code
+   * acquire}. Throws {@link LeaseLostException} if another caller has taken over.
+   */
   public void release(Name name, long token, Options options) {
     write(
         options,
@@ -299,15 +377,19 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Deletes the record that {@code token} holds, so that the next caller runs the action as the
-   * first.
+   * Gives up the lease of the key {@code name}, and deletes its record. The next caller runs the
+   * action with {@code mayHaveRun()} false. {@code token} is the fencing token from {@code
+   * acquire}. Throws {@link LeaseLostException} if another caller has taken over.
    */
   public void release(Name name, long token) {
     release(name, token, Options.defaults());
   }
 
   /**
-   * Ends a lease at once, and leaves the record: the next holder sees {@link Lease#mayHaveRun()}.
+   * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
+   * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
+   * token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if another
+   * caller has taken over.
    */
   public void abandon(Name name, long token, Options options) {
     write(
@@ -316,49 +398,70 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Ends the lease that {@code token} holds, and leaves the record, so that the next holder sees
-   * {@code mayHaveRun}.
+   * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
+   * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
+   * token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if another
+   * caller has taken over.
    */
   public void abandon(Name name, long token) {
     abandon(name, token, Options.defaults());
   }
 
-  /** Reads a record. */
+  /**
+   * Reads the record of the key {@code name} without changing it: its lease or its stored result.
+   * Returns empty if the key has no record. With {@link Options#stale}, the record may be out of
+   * date.
+   */
   public Optional<StoredRecord> get(Name name, Options options) {
     return read(options, limits -> cluster.commands.get(name, options, limits));
   }
 
-  /** Reads a record. The result is empty if the record does not exist. */
+  /**
+   * Reads the record of the key {@code name} without changing it: its lease or its stored result.
+   * Returns empty if the key has no record.
+   */
   public Optional<StoredRecord> get(Name name) {
     return get(name, Options.defaults());
   }
 
-  /** Acquires up to 16 records with one token, or none. It never waits, and sends no heartbeats. */
+  /**
+   * Atomically acquires the leases of up to 16 keys with one fencing token: either all of them or
+   * none. The call does not wait for other holders, and the leases are not renewed automatically.
+   */
   public AcquireAllOutcome acquireAll(List<Name> names, Options options) {
     return acquiring(Target.all(names), options, cluster.commands::acquireAll);
   }
 
   /**
-   * Acquires up to 16 records with one token, or none. The call never waits, and sends no
-   * heartbeats.
+   * Atomically acquires the leases of up to 16 keys with one fencing token: either all of them or
+   * none. The call does not wait for other holders, and the leases are not renewed automatically.
    */
   public AcquireAllOutcome acquireAll(List<Name> names) {
     return acquireAll(names, Options.defaults());
   }
 
-  /** Completes several records with one result. */
+  /**
+   * Atomically stores {@code payload}, which may be null, as the result of all the keys in {@code
+   * names}, and ends their leases. {@code token} is the fencing token from {@code acquireAll}.
+   */
   public Completed completeAll(List<Name> names, long token, Payload payload, Options options) {
     return write(
         options,
         limits -> cluster.commands.complete(Target.all(names), token, payload, options, limits));
   }
 
-  /** Completes all records that {@code token} holds with one result. */
+  /**
+   * Atomically stores {@code payload}, which may be null, as the result of all the keys in {@code
+   * names}, and ends their leases. {@code token} is the fencing token from {@code acquireAll}.
+   */
   public Completed completeAll(List<Name> names, long token, Payload payload) {
     return completeAll(names, token, payload, Options.defaults());
   }
 
-  /** Extends the leases of several records. */
+  /**
+   * Atomically renews the leases of all the keys in {@code names}, so that they last at least
+   * {@code lease} from now. {@code token} is the fencing token from {@code acquireAll}.
+   */
   public Extended extendAll(List<Name> names, long token, Duration lease, Options options) {
     return write(
         options,
@@ -370,13 +473,18 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Extends the leases of all records that {@code token} holds to at least {@code lease} from now.
+   * Atomically renews the leases of all the keys in {@code names}, so that they last at least
+   * {@code lease} from now. {@code token} is the fencing token from {@code acquireAll}.
    */
   public Extended extendAll(List<Name> names, long token, Duration lease) {
     return extendAll(names, token, lease, Options.defaults());
   }
 
-  /** Releases several records. */
+  /**
+   * Atomically gives up the leases of all the keys in {@code names}, and deletes their records. The
+   * next caller runs the action with {@code mayHaveRun()} false. {@code token} is the fencing token
+   * from {@code acquireAll}.
+   */
   public void releaseAll(List<Name> names, long token, Options options) {
     write(
         options,
@@ -384,14 +492,19 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Deletes all records that {@code token} holds, so that the next caller runs their action as the
-   * first.
+   * Atomically gives up the leases of all the keys in {@code names}, and deletes their records. The
+   * next caller runs the action with {@code mayHaveRun()} false. {@code token} is the fencing token
+   * from {@code acquireAll}.
    */
   public void releaseAll(List<Name> names, long token) {
     releaseAll(names, token, Options.defaults());
   }
 
-  /** Abandons several records. */
+  /**
+   * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
+   * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
+   * from {@code acquireAll}.
+   */
   public void abandonAll(List<Name> names, long token, Options options) {
     write(
         options,
@@ -399,14 +512,19 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Ends the leases of all records that {@code token} holds, and leaves the records, so that the
-   * next holder sees {@code mayHaveRun}.
+   * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
+   * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
+   * from {@code acquireAll}.
    */
   public void abandonAll(List<Name> names, long token) {
     abandonAll(names, token, Options.defaults());
   }
 
-  /** Waits until a record is complete or absent, or its lease has expired. */
+  /**
+   * Waits up to {@code atMost} for the current holder of the key {@code name} to finish, without
+   * acquiring the key. The outcome says whether the key has completed, has no record, has an
+   * expired lease, or is still held.
+   */
   public Waited await(Name name, Duration atMost) {
     return call(
         false,
@@ -415,17 +533,22 @@ public final class Tenure implements AutoCloseable {
         limits -> cluster.commands.await(name, limits));
   }
 
-  /** Asks all endpoints whether they are ready. An outage is an answer, and no exception. */
+  /**
+   * Checks whether any endpoint is a node that is ready to serve requests. In an outage, this
+   * method does not throw, but returns a result whose {@link Health#ready} is false.
+   */
   public Health health() {
     return Futures.await(cluster.wire.health(), false, () -> {});
   }
 
   /**
-   * Waits until each result that is still being recorded is, or is given up. Calls that wait for a
-   * lock are cancelled. The blocks of held locks get up to the client's timeout to end, and can
-   * still use the client on their own threads. Withdrawals get the {@linkplain
-   * TenureBuilder#closeTimeout close timeout}. After this, the client acquires nothing. A lease
-   * that is still held can end as usual.
+   * Closes the client, after waiting for the results that it is still storing in the background. In
+   * an outage, that can take up to {@link TenureBuilder#recordWithin}, 5 minutes by default.
+   *
+   * <p>Calls that are waiting for a lock are cancelled. Blocks that hold a lock get up to the
+   * client's timeout to finish, and can still use the client on their own threads. Pending releases
+   * get {@link TenureBuilder#closeTimeout}. Afterwards, acquiring throws {@code
+   * IllegalStateException}, but a lease that is still held can be ended as usual.
    */
   @Override
   public void close() {
@@ -433,8 +556,9 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Closes the client, and waits up to {@code atMost} for the results that are still being
-   * recorded. The rest are given up, so their actions may run again. See {@link #close()}.
+   * Closes the client, after waiting up to {@code atMost} for the results that it is still storing
+   * in the background. Results that are not stored by then are dropped with a warning, so their
+   * actions may run again. Calls that are waiting for a lock are cancelled.
    */
   public void close(Duration atMost) {
     cluster.close(Time.nanos(Time.checked("atMost", atMost)));

@@ -21,7 +21,10 @@ import tenure.internal.Secrets;
 import tenure.internal.Settings;
 import tenure.internal.Time;
 
-/** The settings of a client. What is not set comes from the environment, or has a default. */
+/**
+ * Configures and creates a {@link Tenure} client. A setting that you omit comes from its {@code
+ * TENURE_*} environment variable, if it has one, or has a default.
+ */
 public final class TenureBuilder {
   private static final int HOLDER_CHARACTERS = 128;
 
@@ -51,70 +54,103 @@ public final class TenureBuilder {
   TenureBuilder() {}
 
   /**
-   * The HTTP or RPC addresses of some nodes, as {@code host:port}; or of a gateway, as {@code
-   * https://host}. Each text may be a list. By default {@code TENURE_ENDPOINTS}.
+   * Sets the addresses of one or more nodes of the cluster, as {@code host:port} with the HTTP or
+   * RPC port, or of a gateway, as {@code https://host}. Each argument may be a comma-separated
+   * list. The default is the environment variable {@code TENURE_ENDPOINTS}.
    */
   public TenureBuilder endpoints(String... endpoints) {
     return endpoints(List.of(endpoints));
   }
 
-  /** Sets the addresses of some nodes of the cluster, each as {@code host:port} or a URL. */
+  /**
+   * Sets the addresses of one or more nodes of the cluster, each as {@code host:port} or a URL. The
+   * default is the environment variable {@code TENURE_ENDPOINTS}.
+   */
   public TenureBuilder endpoints(List<String> endpoints) {
     this.endpoints = List.copyOf(endpoints);
     return this;
   }
 
-  /** The display name of the holder. The default is the host name and the process id. */
+  /**
+   * Sets the display name that other callers and operators see for the leases and locks that this
+   * client holds. The default is the host name and the process ID.
+   */
   public TenureBuilder holder(String holder) {
     this.holder = holder;
     return this;
   }
 
-  /** The time limit for a call with all its retries, not counting a wait: 10 s. */
+  /**
+   * Sets the time limit for each request to the cluster, including its retries. The limit covers
+   * neither your action nor the wait for another holder. The default is 10 seconds.
+   */
   public TenureBuilder timeout(Duration timeout) {
     this.timeout = Time.checked("timeout", timeout);
     return this;
   }
 
-  /** How long one send may have no answer, not counting a wait: 4 s. */
+  /**
+   * Sets how long the client waits for the response to a single try of a request before it retries.
+   * Time spent waiting for another holder does not count. The default is 4 seconds.
+   */
   public TenureBuilder sendTimeout(Duration sendTimeout) {
     this.sendTimeout = positive("sendTimeout", sendTimeout);
     return this;
   }
 
-  /** How long a node may take to accept a connection and to name its cluster: 1 s. */
+  /**
+   * Sets the connection timeout: how long a node may take to accept a connection and report its
+   * cluster ID. The default is 1 second.
+   */
   public TenureBuilder dialTimeout(Duration dialTimeout) {
     this.dialTimeout = positive("dialTimeout", dialTimeout);
     return this;
   }
 
-  /** How long the client tries to record a result, also after its call has thrown: 5 min. */
+  /**
+   * Sets how long the client keeps retrying to store an action's result in an outage. The retries
+   * continue in the background after the call has thrown {@link NotRecordedException}. The default
+   * is 5 minutes.
+   */
   public TenureBuilder recordWithin(Duration recordWithin) {
     this.recordWithin = Time.checked("recordWithin", recordWithin);
     return this;
   }
 
-  /** How long {@link Tenure#close()} waits for all withdrawals and releases together: 3 s. */
+  /**
+   * Sets how long {@link Tenure#close()} waits in total for cleanup requests, such as releasing
+   * leases and cancelling acquires. The default is 3 seconds. The wait for results that are still
+   * being stored is not limited by this setting.
+   */
   public TenureBuilder closeTimeout(Duration closeTimeout) {
     this.closeTimeout = Time.checked("closeTimeout", closeTimeout);
     return this;
   }
 
   /**
-   * How long a call with a {@link ReceiptFallback} waits for its acquire, and for its ending: 1 s.
+   * Sets how long a call that uses {@link ReceiptFallback} waits for the cluster before it
+   * continues with only its SQL receipt. The limit applies to acquiring the lease, and again to
+   * ending it. The default is 1 second.
    */
   public TenureBuilder fallbackTimeout(Duration timeout) {
     fallbackTimeout = positive("fallbackTimeout", timeout);
     return this;
   }
 
-  /** How long such calls skip the cluster after a failure: 5 s. */
+  /**
+   * Sets how long calls that use {@link ReceiptFallback} skip the cluster after it has failed to
+   * respond, and rely only on their SQL receipts. The default is 5 seconds.
+   */
   public TenureBuilder fallbackCooldown(Duration cooldown) {
     fallbackCooldown = Time.checked("fallbackCooldown", cooldown);
     return this;
   }
 
-  /** The maximum number of fallbacks and receipt reads at a time: 32. */
+  /**
+   * Sets how many calls may run at a time without the cluster, relying only on their SQL receipts
+   * ({@link ReceiptFallback}). Lookups of receipts count too. The limit protects your database in
+   * an outage. The default is 32.
+   */
   public TenureBuilder fallbackLimit(int limit) {
     if (limit < 1) {
       throw new InvalidArgumentException("fallbackLimit", "must be at least 1");
@@ -123,74 +159,102 @@ public final class TenureBuilder {
     return this;
   }
 
-  /** Adds a listener that gets the scope of each fallback, for metrics. It must not block. */
+  /**
+   * Adds a metrics listener that is called with the key's scope whenever a call runs without the
+   * cluster, relying only on its SQL receipt ({@link ReceiptFallback}). The listener must not
+   * block.
+   */
   public TenureBuilder fallbackListener(Consumer<String> listener) {
     fallbackListeners.add(requireNonNull(listener, "listener"));
     return this;
   }
 
-  /** The id of the cluster. By default that of the first node that is reached. */
+  /**
+   * Sets the ID of the only cluster that this client may use, so that it refuses nodes of any other
+   * cluster. By default, the client adopts the ID of the first node that it reaches.
+   */
   public TenureBuilder clusterId(String clusterId) {
     this.clusterId = clusterId;
     return this;
   }
 
   /**
-   * Whether requests go straight to the leader. They do, unless an endpoint has {@code https://}.
+   * Sets whether the client sends requests directly to the cluster's leader, even if that node is
+   * not among its endpoints. With false, it uses only the endpoints. The default is true, but an
+   * {@code https://} endpoint turns this off.
    */
   public TenureBuilder followLeader(boolean followLeader) {
     this.followLeader = followLeader;
     return this;
   }
 
-  /** Calls go to the nearest endpoint of this region. By default {@code TENURE_REGION}. */
+  /**
+   * Sets the region in which this client runs, so that a nearby node of that region serves its
+   * duplicate calls. The default is the environment variable {@code TENURE_REGION}.
+   */
   public TenureBuilder region(String region) {
     this.region = region;
     return this;
   }
 
   /**
-   * Speaks TLS, and trusts only the certificates in this PEM file, which is read again when it
-   * changes. By default {@code TENURE_CA}.
+   * Turns on TLS, and trusts only the CA certificates in this PEM file. The file is reloaded when
+   * it changes. The default is the environment variable {@code TENURE_CA}.
    */
   public TenureBuilder ca(Path file) {
     tls = Secrets.trusting(file);
     return this;
   }
 
-  /** Speaks TLS with this context. */
+  /**
+   * Turns on TLS, and uses {@code context} to verify the nodes' certificates, instead of a CA file.
+   */
   public TenureBuilder sslContext(SSLContext context) {
     tls = Secret.fixed(requireNonNull(context, "context"));
     return this;
   }
 
-  /** Speaks TLS, and sends this {@code tnr_ID_SECRET}. By default {@code TENURE_CREDENTIAL}. */
+  /**
+   * Sets the credential, of the form {@code tnr_ID_SECRET}, with which the client authenticates to
+   * a secured cluster. A credential turns on TLS. The default is the environment variable {@code
+   * TENURE_CREDENTIAL}.
+   */
   public TenureBuilder credential(String credential) {
     this.credential = Secret.fixed(Secrets.credential(credential));
     return this;
   }
 
   /**
-   * Reads the credential for a secured cluster from a file, which is read again when it changes. By
-   * default {@code TENURE_CREDENTIAL_FILE}.
+   * Sets a file with the credential for a secured cluster, and turns on TLS. The file is reloaded
+   * when it changes. The default is the environment variable {@code TENURE_CREDENTIAL_FILE}.
    */
   public TenureBuilder credentialFile(Path file) {
     credential = Secrets.credential(file);
     return this;
   }
 
-  /** Reads no {@code TENURE_*} variable, as for a second cluster. */
+  /**
+   * Makes the client ignore all {@code TENURE_*} environment variables, for example because it
+   * connects to a second cluster.
+   */
   public TenureBuilder ignoreEnvironment() {
     return environment(Map.of());
   }
 
-  /** Reads the {@code TENURE_*} variables from this map, and not from the process. */
+  /**
+   * Makes the client read its {@code TENURE_*} variables from this map instead of the process's
+   * environment.
+   */
   public TenureBuilder environment(Map<String, String> environment) {
     this.environment = Map.copyOf(environment);
     return this;
   }
 
-  /** Adds a listener, for metrics. It runs on the client's threads, and must not block. */
+  /**
+   * Adds a metrics listener that receives an {@link Event} whenever a result is stored or replayed,
+   * a lease is taken over or lost, or a wait ends. The listener runs on the client's threads, and
+   * must not block.
+   */
   public TenureBuilder listener(Consumer<Event> listener) {
     listeners.add(requireNonNull(listener, "listener"));
     return this;
@@ -206,15 +270,19 @@ public final class TenureBuilder {
     return this;
   }
 
-  /** Adds a listener for results that do not read back, for metrics. It must not block. */
+  /**
+   * Adds a metrics listener that is warned whenever duplicates will not get an action's result as
+   * it was returned, for example because serialization changes it. The listener must not block.
+   */
   public TenureBuilder resultListener(Consumer<ResultWarning> listener) {
     resultListeners.add(requireNonNull(listener, "listener"));
     return this;
   }
 
   /**
-   * Gives the W3C {@code traceparent} of the calling thread, or null. By default it is the current
-   * span of OpenTelemetry, if that is on the class path.
+   * Sets a function that returns the calling thread's W3C {@code traceparent} header, or null. The
+   * client sends the header with its requests, so that the nodes' spans join your trace. The
+   * default is OpenTelemetry's current span, if that library is on the class path.
    */
   public TenureBuilder traceparent(Supplier<String> traceparent) {
     this.traceparent = requireNonNull(traceparent, "traceparent");
@@ -222,8 +290,9 @@ public final class TenureBuilder {
   }
 
   /**
-   * Begins asynchronous actions, and completes the futures of calls. By default it is a pool with a
-   * thread for each processor, which grows while these are blocked. Heartbeats never depend on it.
+   * Sets the executor that starts asynchronous actions and completes the futures of {@link
+   * AsyncTenure}. The default is a pool with one thread per processor, which grows while its
+   * threads are blocked. Lease renewals never use this executor.
    */
   public TenureBuilder executor(Executor executor) {
     this.executor = requireNonNull(executor, "executor");
@@ -231,9 +300,10 @@ public final class TenureBuilder {
   }
 
   /**
-   * Makes the client. It connects with its first call.
+   * Creates the client. No connection is opened until the first call.
    *
-   * @throws InvalidArgumentException if a setting or a variable is not valid
+   * @throws InvalidArgumentException if a setting or a {@code TENURE_*} environment variable is
+   *     invalid
    */
   public Tenure build() {
     return new Tenure(new Cluster(this));

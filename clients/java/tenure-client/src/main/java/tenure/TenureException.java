@@ -1,12 +1,12 @@
 package tenure;
 
 /**
- * The base class of the errors of calls.
+ * The base class of the exceptions that the client's calls throw.
  *
- * <p>Check {@link #canCommit()} first. If it is false, the command changed no record. If it is
- * true, send the command again with the same attempt or token. A {@link NotRecordedException} means
- * that the action ran, even if {@code canCommit()} is false, and the client may still record its
- * result.
+ * <p>If {@link #canCommit()} is false, the command changed nothing in the cluster. If it is true,
+ * the outcome is unknown, and it is safe to repeat the command with the same attempt ID or fencing
+ * token. A {@link NotRecordedException} always means that the action ran, and the client may still
+ * store its result.
  */
 public abstract sealed class TenureException extends RuntimeException
     permits AlreadyCompleteException,
@@ -33,12 +33,18 @@ public abstract sealed class TenureException extends RuntimeException
     this.code = code;
   }
 
-  /** The code of the HTTP API, such as {@code lease_lost}, or a like one of this client. */
+  /**
+   * Returns the machine-readable error code, such as {@code lease_lost}. The code is one of the
+   * cluster's HTTP API, or one of this client, such as {@code interrupted}.
+   */
   public final String code() {
     return code;
   }
 
-  /** Whether the write may have committed, or may still commit. */
+  /**
+   * Returns true if the failed command may nevertheless have taken effect in the cluster, or may
+   * still do so. Returns false if it certainly changed nothing.
+   */
   public boolean canCommit() {
     return false;
   }

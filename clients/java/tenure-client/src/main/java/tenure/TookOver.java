@@ -1,4 +1,11 @@
 package tenure;
 
-/** The previous holder, which neither completed nor released the record. */
+/**
+ * The previous holder of a key, whose lease was taken over because it expired or was abandoned.
+ * That holder may have run the action, in part or completely.
+ *
+ * @param token the previous holder's fencing token
+ * @param holder its display name, or empty
+ * @param acquiredMs when it acquired the lease, in Unix milliseconds on the cluster's clock
+ */
 public record TookOver(long token, String holder, long acquiredMs) {}

@@ -1,9 +1,13 @@
 package tenure;
 
-/** No node took the request before the deadline, and nothing was proposed. */
+/**
+ * Thrown if no node accepted the request before the timeout, as in an outage. The command certainly
+ * had no effect, so it is safe to retry.
+ */
 public final class UnavailableException extends TenureException {
   private static final long serialVersionUID = 1;
 
+  /** Creates the exception with an explanation of why the cluster could not be reached. */
   public UnavailableException(String detail) {
     super("unavailable", detail, null);
   }

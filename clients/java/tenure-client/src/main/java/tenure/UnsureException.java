@@ -1,19 +1,27 @@
 package tenure;
 
 /**
- * Throw this from an action that may have had its effect. It also counts as the cause of another
- * exception.
+ * Throw this exception from an action that cannot tell whether its side effect happened, as after a
+ * payment provider's timeout. It also works as the cause of another exception.
  *
- * <p>The lease then runs out, and the next holder sees {@link Lease#mayHaveRun()}. A
- * try-with-resources block, whose lease sees no exception, calls {@link Lease#keep()} instead.
+ * <p>The key is then not freed: other callers are blocked until the lease expires, and the next
+ * holder sees {@link Lease#mayHaveRun()} as true. In a try-with-resources block, call {@link
+ * Lease#keep()} instead, because {@code close} cannot see the exception.
  */
 public class UnsureException extends RuntimeException {
   private static final long serialVersionUID = 1;
 
+  /**
+   * Creates the exception that an action throws if it cannot tell whether its side effect happened.
+   */
   public UnsureException(String message) {
     super(message);
   }
 
+  /**
+   * Creates the exception that an action throws if it cannot tell whether its side effect happened,
+   * with the error that caused the doubt, such as a timeout.
+   */
   public UnsureException(String message, Throwable cause) {
     super(message, cause);
   }

@@ -2,15 +2,28 @@ package tenure;
 
 import java.time.Duration;
 
-/** What a wait has seen: a {@link Replay}, or one of these. */
+/**
+ * The result of {@code await}: a {@link Replay} if the key has completed, {@link Absent} if it has
+ * no record, {@link LeaseExpired} if its holder's lease has run out, or {@link StillHeld} if the
+ * time to wait ended first.
+ */
 public sealed interface Waited
     permits Replay, Waited.Absent, Waited.LeaseExpired, Waited.StillHeld {
-  /** There is no such record. */
+  /**
+   * The result of {@code await} if the key has no record: it was never acquired, or was released,
+   * or has expired.
+   */
   record Absent(At at) implements Waited {}
 
-  /** The holder's lease has run out. */
+  /**
+   * The result of {@code await} if the holder's lease ran out before the key was completed. Another
+   * caller can now take the key over, unless its scope has the manual takeover policy.
+   */
   record LeaseExpired(At at) implements Waited {}
 
-  /** The wait is over, and the lease has {@code retryAfter} left. */
+  /**
+   * The result of {@code await} if the time to wait ended while the key was still held. {@code
+   * retryAfter} is the time until the holder's lease expires, unless it is renewed.
+   */
   record StillHeld(Duration retryAfter, At at) implements Waited {}
 }

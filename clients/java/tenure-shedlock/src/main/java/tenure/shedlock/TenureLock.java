@@ -7,7 +7,10 @@ import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.LockException;
 import tenure.TenureException;
 
-/** A lock with a fencing token. An extension keeps the token, and never shortens the lock. */
+/**
+ * A ShedLock lock that is held in Tenure, and has a fencing token. Extending the lock keeps its
+ * token, and never shortens the lock.
+ */
 public final class TenureLock extends AbstractSimpleLock {
   private final Holding holding;
 
@@ -22,8 +25,8 @@ public final class TenureLock extends AbstractSimpleLock {
   }
 
   /**
-   * Returns the fencing token, which is larger for each later holder. Pass it to a sink that
-   * refuses a token smaller than one it has seen.
+   * Returns the fencing token, a number that is larger for each later holder of this lock. Send it
+   * with your writes, so that the receiver can reject those of an earlier holder.
    */
   public long token() {
     return holding.acquired.token();

@@ -18,11 +18,11 @@ import tenure.Tenure;
 import tenure.TenureException;
 
 /**
- * Keeps ShedLock's locks in Tenure. A lock is a record whose key is the lock's name, and whose
- * lease is {@code lockAtMostFor}.
+ * A ShedLock {@code LockProvider} that stores its locks in a Tenure cluster. Each lock is a lease
+ * whose key is the lock's name, and whose length is {@code lockAtMostFor}.
  *
- * <p>A lease lasts a day at most. A longer lock is renewed while its process lives, until {@code
- * lockAtMostFor} is over. If the process dies, the lock is free within a day.
+ * <p>A lease lasts at most a day. A longer lock is renewed while its process lives, until {@code
+ * lockAtMostFor} is over. If the process dies, such a lock is free within a day.
  */
 public final class TenureLockProvider implements ExtensibleLockProvider {
   private final Tenure client;
@@ -33,12 +33,19 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
   @SuppressWarnings("ThreadLocalUsage") // Each provider has its own names.
   private final ThreadLocal<List<Holding>> ofThread = ThreadLocal.withInitial(ArrayList::new);
 
-  /** Keeps the locks in the scope {@code shedlock}. */
+  /**
+   * Creates a ShedLock provider that stores its locks through {@code client}, in the scope
+   * (namespace) {@code shedlock}.
+   */
   public TenureLockProvider(Tenure client) {
     this(client, "shedlock");
   }
 
-  /** Services that share a cluster, and not their locks, need different scopes. */
+  /**
+   * Creates a ShedLock provider that stores its locks through {@code client}, in the namespace
+   * {@code scope}. Give services that share a cluster different scopes, so that equal lock names do
+   * not collide.
+   */
   public TenureLockProvider(Tenure client, String scope) {
     this(client, scope, Duration.ofMinutes(10));
   }
@@ -53,10 +60,11 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
   }
 
   /**
-   * Gives a {@link TenureLock}, or nothing if another has the lock.
+   * Tries to acquire the lock without waiting. Returns a {@link TenureLock}, or empty if another
+   * holder has the lock.
    *
-   * @throws LockException if the cluster refuses or does not answer, so that an outage does not
-   *     look like a job that runs elsewhere
+   * @throws LockException if the cluster refuses the request or does not respond, so that an outage
+   *     is not mistaken for a job that runs elsewhere
    */
   @Override
   public Optional<SimpleLock> lock(LockConfiguration configuration) {
@@ -78,10 +86,11 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
   }
 
   /**
-   * The grant of a lock that this thread has taken, for a job that does not see its {@link
-   * TenureLock}. It has the fencing token, and says whether the job before did not end.
+   * Returns the lease details of the lock {@code lockName}, which this thread holds. Use this
+   * method in a {@code @SchedulerLock} job to get the fencing token, and to learn from {@code
+   * mayHaveRun()} whether the previous run ended without unlocking.
    *
-   * @throws IllegalStateException if this thread holds no such lock
+   * @throws IllegalStateException if this thread does not hold that lock
    */
   public Acquired current(String lockName) {
     return held().stream()

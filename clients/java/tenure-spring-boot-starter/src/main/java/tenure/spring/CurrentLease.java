@@ -5,16 +5,20 @@ import org.aopalliance.intercept.MethodInvocation;
 import tenure.Lease;
 import tenure.internal.Enclosing;
 
-/** The lease of the {@link Idempotent} method that runs on this thread. */
+/**
+ * Gives an {@link Idempotent} method access to its own lease, through a thread-local, for example
+ * to read {@code mayHaveRun()} or the fencing token.
+ */
 public final class CurrentLease {
   private static final ThreadLocal<Lease> CURRENT = new ThreadLocal<>();
 
   private CurrentLease() {}
 
   /**
-   * The lease of the innermost such method.
+   * Returns the lease of the {@link Idempotent} method that is running on this thread, or of the
+   * innermost one if calls are nested.
    *
-   * @throws IllegalStateException if none runs on this thread
+   * @throws IllegalStateException if no such method is running on this thread
    */
   public static Lease get() {
     Lease lease = CURRENT.get();

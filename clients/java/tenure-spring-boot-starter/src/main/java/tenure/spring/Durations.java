@@ -4,16 +4,22 @@ import java.time.Duration;
 import org.springframework.boot.convert.DurationStyle;
 import tenure.InvalidArgumentException;
 
-/** Durations in settings and annotations. */
+/** Parses and validates the durations in the starter's properties and annotations. */
 public final class Durations {
   private Durations() {}
 
-  /** Refuses a lease that the cluster would refuse at each call. */
+  /**
+   * Returns {@code lease} unchanged if it is a valid lease length, from 2 milliseconds to 1 day.
+   * Otherwise throws {@link InvalidArgumentException}.
+   */
   public static Duration lease(Duration lease) {
     return within("lease", lease, Duration.ofMillis(2), Duration.ofDays(1), "2 ms to 1 d");
   }
 
-  /** Refuses a ttl that the cluster would refuse at each call. */
+  /**
+   * Returns {@code ttl} unchanged if it is a valid time to live for a stored result, from 1
+   * millisecond to 3650 days. Otherwise throws {@link InvalidArgumentException}.
+   */
   public static Duration ttl(Duration ttl) {
     return within("ttl", ttl, Duration.ofMillis(1), Duration.ofDays(3650), "1 ms to 3650 d");
   }
@@ -28,8 +34,9 @@ public final class Durations {
   }
 
   /**
-   * Reads Spring Boot's forms, such as {@code 30s} and {@code PT30S}. Unlike Boot, it does not take
-   * {@code 30} for milliseconds, nor {@code 1M} for a minute: a ttl that short would go unnoticed.
+   * Parses a duration in one of Spring Boot's formats, such as {@code 30s} or {@code PT30S}. Unlike
+   * Boot, this method refuses a number without a unit, and the ambiguous {@code 1M}. It then throws
+   * an {@link InvalidArgumentException} that names the setting {@code field}.
    */
   public static Duration parse(String field, String text) {
     String trimmed = text.strip();

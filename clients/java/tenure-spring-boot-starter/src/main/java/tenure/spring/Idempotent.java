@@ -8,77 +8,107 @@ import java.lang.annotation.Target;
 import org.springframework.transaction.annotation.Isolation;
 
 /**
- * Runs a bean's method once for each key. A duplicate gets the first result, or an {@link
- * tenure.InProgressException} while the first call runs.
+ * Deduplicates the calls of a Spring bean's method by a key. The first call runs, and its result is
+ * stored. Later calls with that key, on any instance, return the stored result, or throw {@link
+ * tenure.InProgressException} while the first call is running.
  *
- * <p>Inside a transaction the result is recorded after the commit, and after a rollback the next
- * call sees {@code mayHaveRun()}. The method finds its lease in {@link CurrentLease}. As with
- * {@code @Transactional}, only calls from other beans are intercepted.
+ * <p>Inside a transaction, the result is stored after the commit. If the method returns and is then
+ * rolled back, the next call runs with {@code mayHaveRun()} true. {@link CurrentLease} gives the
+ * method its lease. As with {@code @Transactional}, only calls from other beans are intercepted.
  *
- * <p>The scope and the durations may have placeholders, such as <code>${mail.ttl}</code>.
+ * <p>The scope and the durations may contain property placeholders, such as <code>${mail.ttl}
+ * </code>.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
 @Target({ElementType.METHOD, ElementType.ANNOTATION_TYPE})
 public @interface Idempotent {
-  /** The kind of action, such as {@code mail}. */
+  /**
+   * The namespace of the method's idempotency keys, such as {@code mail}: 1 to 128 characters,
+   * without {@code :}. Calls are duplicates only if both their scope and key are equal.
+   */
   String scope();
 
   /**
-   * A SpEL expression over the arguments, such as {@code #order.id}: text, an integer or a UUID.
+   * A SpEL expression over the method's arguments that gives the idempotency key, such as {@code
+   * #order.id}. Its value must be a string, an integer or a UUID.
    *
-   * <p>A null part is an error. For an optional part, write {@code (#id == null ? 'null' : #id)}.
+   * <p>Concatenating a null into the key is an error. For an optional part, write {@code (#id ==
+   * null ? 'null' : #id)}.
    */
   String key();
 
-  /** A SpEL expression for what the call asks. A duplicate with another value is refused. */
+  /**
+   * A SpEL expression for the call's input, such as {@code #order}, whose hash is stored with the
+   * key. A later call with the same key but a different value throws {@link
+   * tenure.FingerprintMismatchException}. By default, inputs are not compared.
+   */
   String fingerprint() default "";
 
-  /** How long the call is protected without a heartbeat: {@code 30s}. */
+  /**
+   * The lease length, such as {@code 10s}: how long duplicates stay blocked if the process crashes
+   * during the method. The method may run longer, because the lease is renewed. The default is 30
+   * seconds.
+   */
   String lease() default "";
 
-  /** How long the result is kept: {@code 24h}. */
+  /**
+   * How long the method's result is stored, such as {@code 7d}. A call with the same key after that
+   * time runs the method again. The default is 24 hours.
+   */
   String ttl() default "";
 
-  /** How long a duplicate waits for the first call: not at all. */
+  /**
+   * How long a duplicate call waits for the result of a first call that is still running, such as
+   * {@code 5s}, before it throws {@link tenure.InProgressException}. The default is not to wait.
+   */
   String waitUpTo() default "";
 
   /**
-   * The name of a bean that encodes the result: a {@link tenure.Codec} or a Jackson 3 {@code
-   * ObjectMapper}. A stored result is read by the codec that wrote it.
+   * The name of the bean that serializes the method's result: a {@link tenure.Codec} or a Jackson 3
+   * {@code ObjectMapper}, such as Boot 4's {@code jacksonJsonMapper}. The default is Tenure's own
+   * JSON codec.
    *
-   * <p>Keep a replaced bean for one TTL. Boot 4's own mapper is {@code jacksonJsonMapper}.
+   * <p>A stored result is read by the bean that wrote it, so after a change, keep the old bean for
+   * one TTL.
    */
   String codec() default "";
 
   /**
-   * Whether the result commits in the SQL database together with the method's writes, so that they
-   * happen exactly once. The method joins the current transaction, or gets a new one. Any exception
-   * rolls its writes back.
+   * Whether the method's result is also stored in your SQL database, in the same transaction as its
+   * writes, so that those writes happen exactly once. The method joins the current transaction, or
+   * gets a new one. Any exception rolls its writes back. The database needs the table {@code
+   * tenure_receipts}.
    *
    * @see tenure.Receipts
    */
   boolean receipt() default false;
 
   /**
-   * Whether the method runs {@linkplain tenure.ReceiptFallback on its receipt alone} while the
-   * cluster is unavailable.
+   * Whether the method still runs while the Tenure cluster is unavailable, with only its receipt
+   * row in the SQL database to prevent duplicates. Requires {@code receipt = true}, and is safe
+   * only if all side effects are in that transaction.
    */
   boolean fallback() default false;
 
-  /** The name or qualifier of the receipt's transaction manager, if that is not the primary one. */
+  /**
+   * The bean name or qualifier of the transaction manager for the database in which the method
+   * writes its data and its receipt. The default is the primary manager. Requires {@code receipt =
+   * true}.
+   */
   String transactionManager() default "";
 
   /**
-   * The isolation level of the receipt's transaction. A {@code @Transactional} method that needs a
-   * higher level than the transaction has is refused.
+   * The isolation level of the SQL transaction that commits the method's writes with its receipt.
+   * If you set a level, a nested {@code @Transactional} method that asks for a higher one throws.
+   * The default is the database's level. Requires {@code receipt = true}.
    */
   Isolation isolation() default Isolation.DEFAULT;
 
   /**
-   * Whether the call may {@linkplain tenure.Options#returnEarly return before its result is
-   * recorded}. It is ignored in a transaction that the method joins, including that of its own
-   * {@code @Transactional}.
+   * Whether the method returns to its caller before the cluster has stored its result. That saves a
+   * round trip, but a crash can then repeat a call that had succeeded. The option is ignored inside
+   * a transaction, including the method's own {@code @Transactional}.
    */
   boolean returnEarly() default false;
 }

@@ -29,8 +29,10 @@ import tenure.internal.spring.TransactionGuard;
 import tenure.internal.spring.WatchedManagers;
 
 /**
- * Intercepts {@link Idempotent} methods, inside all other advice. So a duplicate passes the same
- * authorization as the first call, and the method's own transaction is seen like its caller's.
+ * The bean post-processor that makes {@link Idempotent} work, by proxying the beans that have such
+ * methods. The starter registers it. Its interceptor runs inside all other advice, so security
+ * checks also apply to duplicates, and the method's {@code @Transactional} transaction is already
+ * open.
  */
 @SuppressWarnings(
     "serial") // Spring's base class is serializable, and no post-processor is serialized.
@@ -58,15 +60,18 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
   }
 
   /**
-   * Replaces Spring's transaction managers with subclasses, through which whole-request receipts
-   * see the transactions that join them. Off by default.
+   * Sets whether beans of Spring's JDBC and JPA transaction managers are replaced with subclasses
+   * that report when a transaction joins an HTTP request's receipt transaction. The starter needs
+   * those reports to warn of a lowered isolation level, and to discard unsaved JPA changes. The
+   * default is false.
    */
   public void setWatchesManagers(boolean watches) {
     watchesManagers = watches;
   }
 
   /**
-   * Replaces a transaction manager, if {@link #setWatchesManagers} is on, before a test's spy or a
+   * Returns a reporting subclass in place of a transaction manager bean if {@link
+   * #setWatchesManagers} is on, and any other bean unchanged. This happens before a test's spy or a
    * proxy wraps the bean.
    */
   @Override
@@ -124,7 +129,10 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
     methods.values().forEach(IdempotentMethod::checkTransactionManager);
   }
 
-  /** Queued work may make the first call during the shutdown, when no bean can be looked up. */
+  /**
+   * Prepares for the application's shutdown: makes the Tenure client close after the other beans,
+   * so that their queued work can still call {@link Idempotent} methods.
+   */
   @Override
   public void onApplicationEvent(ContextClosedEvent event) {
     if (!methods.isEmpty()) {

@@ -13,11 +13,15 @@ import tenure.internal.sql.Transaction;
 import tenure.internal.sql.TransactionProvider;
 
 /**
- * Runs receipts in Spring's transactions, so that {@code JdbcTemplate} and JPA share their
- * connection. It is public only for the service loader.
+ * Makes receipt transactions use Spring's transaction management, so that {@code JdbcTemplate} and
+ * JPA share the receipt's connection. The class is public only for {@code ServiceLoader}; do not
+ * call it.
  */
 public final class SpringTransactionProvider implements TransactionProvider {
-  /** Begins or joins a Spring transaction with the database's own isolation level. */
+  /**
+   * Begins a Spring transaction on {@code database} for a receipt, with the default isolation
+   * level, or joins the thread's open transaction.
+   */
   public Transaction begin(DataSource database) throws SQLException {
     return begin(database, Transaction.DEFAULT_ISOLATION);
   }

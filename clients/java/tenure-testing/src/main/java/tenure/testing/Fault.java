@@ -7,10 +7,12 @@ import java.util.Map;
 import tenure.Name;
 
 /**
- * What a request meets. By default that is the next request of any kind. Each method returns a
+ * A failure to inject into requests to a test cluster, with {@link TestCluster#fault}. By default a
+ * fault affects only the next request, of any kind. Faults are immutable: each method returns a
  * changed copy.
  *
- * <p>Each command of a batch counts as a request. A lost or delayed one takes its batch along.
+ * <p>Each command in a batch counts as a request. Losing or delaying one command affects its whole
+ * batch.
  */
 public final class Fault {
   final Map<String, Object> body;
@@ -21,62 +23,91 @@ public final class Fault {
     this.on = on;
   }
 
-  /** The connection breaks before the request arrives. */
+  /**
+   * Returns a fault that breaks the connection before the cluster processes the request, so the
+   * request has no effect.
+   */
   public static Fault loseRequest() {
     return of("lose_request");
   }
 
-  /** The request is carried out, and the connection breaks before its answer. */
+  /**
+   * Returns a fault that lets the cluster process the request, and then breaks the connection, so
+   * the client gets no response.
+   */
   public static Fault loseAnswer() {
     return of("lose_answer");
   }
 
-  /** The request gets the error with this code of the HTTP API, such as {@code no_leader}. */
+  /**
+   * Returns a fault that makes the cluster respond to the request with the error {@code code} of
+   * the HTTP API, such as {@code no_leader}, instead of processing it.
+   */
   public static Fault answer(String code) {
     return of(Map.of("answer", code));
   }
 
-  /** The request arrives late, by this much of the cluster's time. */
+  /**
+   * Returns a fault that delays the request by {@code by}, measured on the test cluster's clock,
+   * before the cluster processes it.
+   */
   public static Fault delay(Duration by) {
     return of(Map.of("delay_ms", by.toMillis()));
   }
 
-  /** The request is carried out, and once more after this much of the cluster's time. */
+  /**
+   * Returns a fault that simulates a late duplicate on the network: the cluster processes the
+   * request normally, and again after {@code time} on the test cluster's clock.
+   */
   public static Fault repeatAfter(Duration time) {
     return of(Map.of("repeat_after_ms", time.toMillis()));
   }
 
-  /** Another holder, {@code test-thief}, takes the record over before the request. */
+  /**
+   * Returns a fault that makes the client lose its lease: just before the request is processed,
+   * another holder, {@code test-thief}, takes the key over.
+   */
   public static Fault steal() {
     return of("steal");
   }
 
-  /** Limits the fault to requests of this kind. */
+  /**
+   * Returns a copy of the fault that affects only requests of this kind, such as {@code COMPLETE}.
+   */
   public Fault on(Operation operation) {
     return matching("op", operation.name().toLowerCase(Locale.ROOT));
   }
 
-  /** Limits the fault to requests for this record. */
+  /** Returns a copy of the fault that affects only requests for this scope and key. */
   public Fault on(Name name) {
     return inScope(name.scope()).matching("key", name.key());
   }
 
-  /** Limits the fault to requests in this scope. */
+  /** Returns a copy of the fault that affects only requests for keys in this scope (namespace). */
   public Fault inScope(String scope) {
     return matching("scope", scope);
   }
 
-  /** Lets this many matching requests pass before the fault applies. */
+  /**
+   * Returns a copy of the fault that lets the first {@code requests} matching requests pass
+   * unaffected.
+   */
   public Fault skip(int requests) {
     return new Fault(with(body, "skip", requests), on);
   }
 
-  /** Applies the fault to this many matching requests: one by default. */
+  /**
+   * Returns a copy of the fault that affects {@code requests} matching requests, instead of the
+   * default of one.
+   */
   public Fault times(int requests) {
     return new Fault(with(body, "times", requests), on);
   }
 
-  /** Every matching request meets the fault, until {@link TestCluster#clearFaults()}. */
+  /**
+   * Returns a copy of the fault that affects every matching request, until {@link
+   * TestCluster#clearFaults()} is called.
+   */
   public Fault always() {
     return times(Integer.MAX_VALUE);
   }

@@ -6,12 +6,14 @@ import org.junit.jupiter.api.extension.ParameterResolver;
 import tenure.Tenure;
 
 /**
- * Gives the parameters {@link TestCluster} and {@link Tenure} to JUnit's methods and constructors.
+ * A JUnit extension that injects {@link TestCluster} and {@link Tenure} parameters into test
+ * methods and constructors.
  *
- * <p>Each test gets a new cluster, which ends with it. If a {@code BeforeAll} method has asked for
- * one, all tests of the class share that. Each {@code Tenure} parameter is a client of its own.
+ * <p>Each test gets a new cluster, which stops after the test. If a {@code @BeforeAll} method has
+ * such a parameter, all tests of the class share one cluster. Each {@code Tenure} parameter is a
+ * separate client.
  *
- * <p>For other settings: {@code @RegisterExtension static TenureExtension tenure = new
+ * <p>To configure the cluster: {@code @RegisterExtension static TenureExtension tenure = new
  * TenureExtension(TestCluster.builder().nodes(3))}.
  */
 public final class TenureExtension implements ParameterResolver {
@@ -20,10 +22,18 @@ public final class TenureExtension implements ParameterResolver {
 
   private final TestCluster.Builder settings;
 
+  /**
+   * Creates a JUnit extension whose test clusters have the default settings: one node, and a clock
+   * that runs normally.
+   */
   public TenureExtension() {
     this(TestCluster.builder());
   }
 
+  /**
+   * Creates a JUnit extension that starts its test clusters from {@code settings}. Register it with
+   * {@code @RegisterExtension}.
+   */
   public TenureExtension(TestCluster.Builder settings) {
     this.settings = settings;
   }

@@ -23,11 +23,12 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.json.JsonMapper;
 
 /**
- * A cluster whose time and faults a test controls: {@code tenure dev --test}, in memory.
+ * An in-memory Tenure cluster for tests, whose clock and faults the test controls. It runs {@code
+ * tenure dev --test} as a child process, which stops at the latest with this JVM. The binary is
+ * {@code TENURE_BIN}, or {@code tenure} on the {@code PATH}.
  *
- * <p>The program is {@code TENURE_BIN}, or {@code tenure} on the {@code PATH}. It ends with this
- * JVM at the latest. Only the cluster's time moves, so a holder learns of a loss with its next
- * request.
+ * <p>Advancing the clock does not affect the clients' clocks, so a holder notices an expired lease
+ * only with its next request.
  */
 public final class TestCluster implements AutoCloseable {
   private static final JsonMapper JSON = new JsonMapper();
@@ -45,7 +46,7 @@ public final class TestCluster implements AutoCloseable {
 
   private final JsonNode nodes;
 
-  /** The settings of a cluster. */
+  /** Configures and starts a {@link TestCluster}. */
   public static final class Builder {
     private String binary =
         Optional.ofNullable(System.getenv("TENURE_BIN"))
@@ -57,32 +58,47 @@ public final class TestCluster implements AutoCloseable {
 
     private Builder() {}
 
-    /** The number of nodes: 1 by default. Faults of the leader need 3. */
+    /**
+     * Sets the number of nodes in the test cluster. The default is 1. Injecting a leader failure
+     * needs 3.
+     */
     public Builder nodes(int nodes) {
       this.nodes = nodes;
       return this;
     }
 
-    /** Time stands still until {@link TestCluster#advance} moves it. */
+    /**
+     * Freezes the test cluster's clock, so that leases and results expire only when {@link
+     * TestCluster#advance} moves it forward.
+     */
     public Builder manualTime() {
       manualTime = true;
       return this;
     }
 
+    /**
+     * Sets the path of the {@code tenure} server binary. The default is the environment variable
+     * {@code TENURE_BIN}, or {@code tenure} on the {@code PATH}.
+     */
     public Builder binary(Path binary) {
       this.binary = binary.toString();
       return this;
     }
 
     /**
-     * Uses the {@code tenure dev --test} at these HTTP addresses instead of starting one. That
-     * cluster keeps running afterwards, with its records, clock and faults.
+     * Attaches to a {@code tenure dev --test} that is already running at these HTTP addresses,
+     * instead of starting one. Closing the test cluster leaves that cluster running, with its
+     * records, clock and faults.
      */
     public Builder running(String... endpoints) {
       running = List.of(endpoints);
       return this;
     }
 
+    /**
+     * Starts the test cluster, or attaches to a {@linkplain #running running} one, and returns when
+     * it is ready. Throws if the binary does not start, or the running cluster does not respond.
+     */
     public TestCluster start() {
       TestCluster cluster = running.isEmpty() ? new TestCluster(this) : new TestCluster(running);
       if (manualTime) {
@@ -133,26 +149,35 @@ public final class TestCluster implements AutoCloseable {
     nodes = JSON.readTree(ready).path("nodes");
   }
 
-  /** Starts one node. */
+  /**
+   * Starts an in-memory test cluster with one node, and returns when it is ready. Close it after
+   * the test.
+   */
   public static TestCluster start() {
     return builder().start();
   }
 
+  /**
+   * Returns a builder for a test cluster with custom settings, such as three nodes or a frozen
+   * clock.
+   */
   public static Builder builder() {
     return new Builder();
   }
 
-  /** The HTTP addresses of the nodes. */
+  /**
+   * Returns the {@code host:port} addresses of the nodes' HTTP API, which you can pass to a client.
+   */
   public List<String> endpoints() {
     return nodes.findValuesAsString("http");
   }
 
-  /** The RPC addresses of the nodes. */
+  /** Returns the {@code host:port} addresses on which the nodes serve their native RPC protocol. */
   public List<String> rpcEndpoints() {
     return nodes.findValuesAsString("rpc");
   }
 
-  /** A new client, which is closed with the cluster. */
+  /** Creates a client of this test cluster. The client is closed when the cluster is closed. */
   public Tenure client() {
     return client(UnaryOperator.identity());
   }
@@ -167,29 +192,45 @@ public final class TestCluster implements AutoCloseable {
     return client;
   }
 
-  /** The settings of a client that the test closes itself. */
+  /**
+   * Returns a client builder that is configured for this test cluster. You must close the client
+   * that you build from it.
+   */
   public TenureBuilder clientBuilder() {
     return Tenure.builder().ignoreEnvironment().endpoints(endpoints());
   }
 
-  /** Moves the cluster's time forward, and returns it. Leases and ttls run out. */
+  /**
+   * Moves the test cluster's clock forward by {@code by}, so that leases and stored results expire
+   * without real waiting. Returns the new time, in Unix milliseconds.
+   */
   public long advance(Duration by) {
     return call("POST", "test/clock", Map.of("advance_ms", by.toMillis()))
         .at("/at/now_ms")
         .longValue();
   }
 
-  /** Sets whether a scope is manual: whether an expired lease there waits for an operator. */
+  /**
+   * Sets the takeover policy of {@code scope}. If {@code manual} is true, a key whose lease has
+   * expired stays blocked until an operator resolves it. If false, the next caller takes the key
+   * over.
+   */
   public void setPolicy(String scope, boolean manual) {
     call("POST", "policies", Map.of("scope", scope, "steal", manual ? "manual" : "auto"));
   }
 
-  /** Adds a fault, and returns its id. */
+  /**
+   * Injects {@code fault} into the matching requests that follow. Returns an ID to pass to {@link
+   * #fired}.
+   */
   public long fault(Fault fault) {
     return call("POST", "test/faults", fault.body).path("id").longValue();
   }
 
-  /** How many requests have met the fault with this id. */
+  /**
+   * Returns how many requests an injected fault has affected so far. {@code fault} is the ID that
+   * {@link #fault} returned.
+   */
   public int fired(long fault) {
     return call("GET", "test/faults", null)
         .path("faults")
@@ -199,16 +240,24 @@ public final class TestCluster implements AutoCloseable {
         .sum();
   }
 
+  /** Removes all injected request faults, so that later requests are processed normally. */
   public void clearFaults() {
     call("DELETE", "test/faults", null);
   }
 
-  /** Cuts the leader's power for a second, and returns its id. */
+  /**
+   * Simulates a power failure of the leader node, which restarts after one second. Returns that
+   * node's ID. The cluster needs three nodes.
+   */
   public long crashLeader() {
     return leader("crash", Duration.ofSeconds(1));
   }
 
-  /** Does {@code crash}, {@code isolate}, {@code pause} or {@code transfer} to the leader. */
+  /**
+   * Injects a failure of the leader node for the time {@code lasting}, and returns that node's ID.
+   * {@code fault} is {@code crash} (power failure), {@code isolate} (network partition), {@code
+   * pause} (frozen process) or {@code transfer} (hand leadership to another node).
+   */
   public long leader(String fault, Duration lasting) {
     return call("POST", "test/leader", Map.of("do", fault, "for_ms", lasting.toMillis()))
         .path("node")
@@ -216,9 +265,11 @@ public final class TestCluster implements AutoCloseable {
   }
 
   /**
-   * Makes any call under {@code /v1/}, on the first node that answers. {@code body} may be null.
+   * Sends a raw request to the cluster's HTTP API, on the first node that responds, and returns the
+   * JSON response. {@code path} is relative to {@code /v1/}. {@code body} is sent as JSON, and may
+   * be null.
    *
-   * @throws IllegalArgumentException if the cluster refuses it
+   * @throws IllegalArgumentException if the cluster refuses the request
    */
   public JsonNode call(String method, String path, Object body) {
     IOException failure = null;
@@ -252,8 +303,9 @@ public final class TestCluster implements AutoCloseable {
   }
 
   /**
-   * Ends the cluster, unless it was {@linkplain Builder#running running} already. Its clients give
-   * up the results that they still try to record.
+   * Closes the clients that this test cluster created, without waiting for the results that they
+   * are still storing. Then stops the cluster, unless it was {@linkplain Builder#running already
+   * running}.
    */
   @Override
   public void close() {

@@ -27,7 +27,12 @@ import tenure.TenureBuilder;
 import tenure.spring.Durations;
 import tenure.spring.IdempotentPostProcessor;
 
-/** The client, {@link tenure.spring.Idempotent}, and what the class path has a use for. */
+/**
+ * Spring Boot auto-configuration that creates the {@link Tenure} client from the {@code tenure.*}
+ * properties, and enables {@link tenure.spring.Idempotent}. Depending on the class path and the
+ * properties, it also sets up the HTTP filter, Kafka redelivery, ShedLock, metrics and a health
+ * indicator.
+ */
 @AutoConfiguration
 @EnableConfigurationProperties(TenureProperties.class)
 @Import({

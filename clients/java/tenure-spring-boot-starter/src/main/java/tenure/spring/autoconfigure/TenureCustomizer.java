@@ -2,9 +2,15 @@ package tenure.spring.autoconfigure;
 
 import tenure.TenureBuilder;
 
-/** A bean that changes the client. It is called after the settings are applied. */
+/**
+ * A callback bean that customizes the auto-configured Tenure client, for settings that have no
+ * property. It runs after the {@code tenure.*} properties are applied.
+ */
 @FunctionalInterface
 public interface TenureCustomizer {
-  /** Changes the builder. */
+  /**
+   * Changes the builder of the auto-configured Tenure client, after the {@code tenure.*} properties
+   * are applied and before the client is built.
+   */
   void customize(TenureBuilder client);
 }

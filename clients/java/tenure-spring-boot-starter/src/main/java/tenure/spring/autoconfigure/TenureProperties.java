@@ -7,21 +7,22 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.util.unit.DataSize;
 
 /**
- * The settings. One that is null or empty has the client's default.
+ * The {@code tenure.*} configuration properties. A property that is null or empty has the client's
+ * default.
  *
- * @param endpoints HTTP addresses of the nodes.
- * @param credential The credential, in a secured cluster.
- * @param credentialFile A file with the credential.
- * @param ca A PEM file with the cluster's certificate authority.
- * @param sslBundle An SSL bundle that trusts the cluster, in place of a PEM file.
- * @param region This instance's region, whose nearest endpoint gets its calls.
- * @param holder This instance's name in records. By default, host and process id.
- * @param clusterId The id of the only cluster that this instance may use.
- * @param timeout The time limit for a call with all its retries. By default, 10s.
- * @param recordWithin How long a result is tried to be recorded. By default, 5m.
- * @param idempotency The filter for Idempotency-Key.
- * @param kafka Kafka listeners.
- * @param shedlock ShedLock.
+ * @param endpoints Addresses of one or more nodes of the cluster, as host:port.
+ * @param credential Credential with which to authenticate to a secured cluster.
+ * @param credentialFile Path of a file that contains the credential.
+ * @param ca Path of a PEM file with the cluster's CA certificate. Turns on TLS.
+ * @param sslBundle Name of an SSL bundle that trusts the cluster, instead of a PEM file.
+ * @param region Region of this instance, so that a nearby node serves its duplicate calls.
+ * @param holder Display name for this instance's leases. By default, host name and process ID.
+ * @param clusterId ID of the only cluster that this instance may use.
+ * @param timeout Time limit for a request to the cluster, including retries. By default, 10s.
+ * @param recordWithin How long to keep retrying to store a result in an outage. By default, 5m.
+ * @param idempotency Settings of the servlet filter for the Idempotency-Key header.
+ * @param kafka Settings for Kafka listeners.
+ * @param shedlock Settings of the ShedLock provider.
  */
 @ConfigurationProperties("tenure")
 public record TenureProperties(
@@ -39,29 +40,37 @@ public record TenureProperties(
     @DefaultValue Kafka kafka,
     @DefaultValue Shedlock shedlock) {
 
-  /** Leaves the credential out. */
+  /** Returns only the endpoints, so that the credential never appears in a log. */
   @Override
   public String toString() {
     return "TenureProperties[endpoints=" + endpoints + "]";
   }
 
   /**
-   * The filter for Idempotency-Key.
+   * The {@code tenure.idempotency.*} properties, which configure the servlet filter that
+   * deduplicates requests by their Idempotency-Key header.
    *
-   * @param service The name under which instances share their keys. It installs the filter.
+   * @param service Name under which all instances of this service share their keys. Setting it
+   *     installs the filter.
    * @param urlPatterns Servlet patterns of the paths to deduplicate.
-   * @param order The filter's place among the others. It must come after authentication.
-   * @param methods The methods to deduplicate.
-   * @param optional Whether requests without a key pass.
+   * @param order Order of the filter in the chain. It must run after authentication.
+   * @param methods HTTP methods to deduplicate. By default, POST and PATCH.
+   * @param optional Whether requests without a key pass through, instead of getting 400.
    * @param strict Whether a key must be in double quotes.
-   * @param lease How long a handler is protected without a heartbeat. By default, 30s.
-   * @param ttl How long a response is kept. By default, 24h.
-   * @param waitUpTo How long a duplicate waits for the first response. By default, not at all.
-   * @param retryAfter The longest Retry-After. By default, 1s.
-   * @param requestLimit The largest body of a deduplicated request. By default, 1MB.
-   * @param responseLimit The largest body that is stored. By default, and at most, 1MB.
-   * @param runningLimit The most handlers that run at a time. By default, 1024.
-   * @param unstoredHeaders Header fields that are not stored. By default, Set-Cookie.
+   * @param lease How long retries stay blocked after an instance crashes in a handler. By default,
+   *     30s.
+   * @param ttl How long a response is stored for retries. By default, 24h.
+   * @param waitUpTo How long a duplicate waits for the first response before it gets 409. By
+   *     default, not at all.
+   * @param retryAfter Maximum value of the Retry-After header in the filter's errors. By default,
+   *     1s.
+   * @param requestLimit Maximum body size of a deduplicated request. By default, 1MB.
+   * @param responseLimit Maximum size of a response body that is stored. By default, and at most,
+   *     1MB.
+   * @param runningLimit Maximum number of deduplicated requests that run at a time. By default,
+   *     1024.
+   * @param unstoredHeaders Response headers that are not stored or replayed. By default,
+   *     Set-Cookie.
    */
   public record Idempotency(
       String service,
@@ -80,16 +89,17 @@ public record TenureProperties(
       List<String> unstoredHeaders) {}
 
   /**
-   * Kafka listeners.
+   * The {@code tenure.kafka.*} properties, for Kafka listeners that use {@code @Idempotent}.
    *
-   * @param pause The time between deliveries of a record whose action is in progress.
+   * @param pause Delay before a record is redelivered while another consumer holds its key, or the
+   *     cluster is unreachable.
    */
   public record Kafka(@DefaultValue("1s") Duration pause) {}
 
   /**
-   * ShedLock.
+   * The {@code tenure.shedlock.*} properties, for the ShedLock provider.
    *
-   * @param scope The scope of the locks.
+   * @param scope Namespace in the cluster under which the locks are stored.
    */
   public record Shedlock(@DefaultValue("shedlock") String scope) {}
 }

@@ -20,9 +20,10 @@ import org.springframework.kafka.listener.adapter.MessagingMessageListenerAdapte
 import tenure.InvalidArgumentException;
 
 /**
- * Makes a container deliver a record again for as long as its action is in progress, or the cluster
- * does not answer. Spring's default gives up after ten deliveries in a row and commits the offset,
- * which loses the record if its holder then dies. Other errors go to the container's own handler.
+ * Makes a Kafka listener container redeliver a record without limit while another consumer holds
+ * its idempotency key, or the Tenure cluster is unreachable. Spring's default would commit the
+ * offset after ten tries, which loses the record if that consumer then dies. Other errors still go
+ * to the container's own error handler.
  *
  * <p>The starter applies this to each {@code @KafkaListener}.
  */
@@ -31,7 +32,10 @@ public final class KafkaRedelivery {
 
   private final Redelivery redelivery;
 
-  /** {@code pause} is the time between two deliveries. */
+  /**
+   * Creates the redelivery policy. {@code pause} is the delay before a Kafka record is delivered
+   * again while its key is held or the cluster is unreachable.
+   */
   public KafkaRedelivery(Duration pause) {
     if (pause.compareTo(Duration.ofMillis(1)) < 0 || pause.compareTo(Duration.ofMinutes(1)) > 0) {
       throw new InvalidArgumentException("pause", "must be 1 ms to 1 min");
@@ -39,7 +43,11 @@ public final class KafkaRedelivery {
     redelivery = new Redelivery(pause.toMillis());
   }
 
-  /** Call this when the container has its error handler, and before it starts. */
+  /**
+   * Makes a listener container that you created yourself redeliver a record while another consumer
+   * holds its key, or the cluster is unreachable. Call this method after you set the container's
+   * error handler, and before you start the container.
+   */
   @SuppressWarnings(
       "removal") // Containers still honour the older way to name a transaction manager.
   public <K, V> void applyTo(AbstractMessageListenerContainer<K, V> container) {

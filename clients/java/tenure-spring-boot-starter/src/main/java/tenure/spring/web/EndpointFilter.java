@@ -24,8 +24,9 @@ import org.springframework.web.servlet.mvc.method.annotation.RequestMappingHandl
 import org.springframework.web.util.ServletRequestPathUtils;
 
 /**
- * Applies {@link IdempotentEndpoint}. The starter installs it for all paths, just before the {@link
- * IdempotencyFilter}.
+ * A servlet filter that finds each request's Spring MVC handler, and passes the settings of its
+ * {@link IdempotentEndpoint} annotation to the {@link IdempotencyFilter}. The starter installs it
+ * for all paths, just before that filter.
  */
 public final class EndpointFilter implements Filter, SmartInitializingSingleton {
   private static final Log LOG = LogFactory.getLog(IdempotencyFilter.class);
@@ -35,7 +36,11 @@ public final class EndpointFilter implements Filter, SmartInitializingSingleton 
   private final ConfigurableBeanFactory beans;
   private volatile List<RequestMappingHandlerMapping> mappings = List.of();
 
-  /** {@code filter} is null if the application has none. Annotations then only get a warning. */
+  /**
+   * Creates the servlet filter that applies the {@link IdempotentEndpoint} annotations of the
+   * controllers in {@code beans} to {@code filter}. If the application has no idempotency filter,
+   * pass null: the annotations then only cause a warning.
+   */
   public EndpointFilter(IdempotencyFilter filter, ConfigurableBeanFactory beans) {
     this.filter = filter;
     this.beans = beans;

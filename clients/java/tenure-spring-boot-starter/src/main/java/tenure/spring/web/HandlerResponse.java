@@ -9,35 +9,36 @@ import java.util.Objects;
 import java.util.stream.Stream;
 
 /**
- * A handler's response, without the header fields that outer filters have set.
+ * An immutable copy of the HTTP response that a handler produced, as the idempotency filter passes
+ * it to your callbacks before storing it. Headers that outer filters set are not included.
  *
- * @param status the HTTP status
- * @param headers the header fields, in order
- * @param body the whole body
+ * @param status the HTTP status code
+ * @param headers the response headers, in order
+ * @param body the complete response body
  */
 @SuppressWarnings("ArrayRecordComponent") // The body is copied, in and out.
 public record HandlerResponse(int status, List<Header> headers, byte[] body) {
   /**
-   * A header field.
+   * One HTTP response header.
    *
-   * @param name its name, which is put in lower case
-   * @param value its value
+   * @param name the header's name, which is converted to lower case
+   * @param value the header's value
    */
   public record Header(String name, String value) {
-    /** Puts the name in lower case. */
+    /** Creates a header, and converts its name to lower case. */
     public Header {
       name = name.toLowerCase(Locale.ROOT);
       Objects.requireNonNull(value, "value");
     }
   }
 
-  /** Copies the fields and the body. */
+  /** Creates a response with its own copies of the header list and the body. */
   public HandlerResponse {
     headers = List.copyOf(headers);
     body = body.clone();
   }
 
-  /** A copy of the body. */
+  /** Returns a copy of the response body's bytes. */
   @Override
   public byte[] body() {
     return body.clone();
@@ -56,12 +57,12 @@ public record HandlerResponse(int status, List<Header> headers, byte[] body) {
     return Objects.hash(status, headers, Arrays.hashCode(body));
   }
 
-  /** The body, read as UTF-8. */
+  /** Returns the response body, decoded as UTF-8. */
   public String text() {
     return new String(body, UTF_8);
   }
 
-  /** The values of the fields with this name, in any case. */
+  /** Returns the values of all response headers with this name, ignoring case, or an empty list. */
   public List<String> header(String name) {
     return headers.stream().filter(h -> h.name.equalsIgnoreCase(name)).map(Header::value).toList();
   }

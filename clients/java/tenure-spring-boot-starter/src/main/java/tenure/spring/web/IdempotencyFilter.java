@@ -41,15 +41,19 @@ import tenure.Tenure;
 import tenure.spring.Durations;
 
 /**
- * Runs the handler for the first request with an {@code Idempotency-Key}, and gives its response to
- * all others, on any instance of the service.
+ * A servlet filter that deduplicates requests by their {@code Idempotency-Key} header. The first
+ * request with a key runs the handler, and its response is stored. Retries by the same user get the
+ * stored response, on any instance of the service.
  *
- * <p>The setting {@code tenure.idempotency.service} installs it. To install it yourself, register
- * it with asynchronous support for the dispatches REQUEST, FORWARD, ASYNC and ERROR, and also as a
- * listener.
+ * <p>The property {@code tenure.idempotency.service} installs the filter. To install it yourself,
+ * register it with async support for the dispatcher types REQUEST, FORWARD, ASYNC and ERROR, and
+ * also as a request listener.
  */
 public final class IdempotencyFilter implements Filter, ServletRequestListener, SmartLifecycle {
-  /** The request attribute in which a handler finds its {@link tenure.Lease}. */
+  /**
+   * The name of the request attribute that holds the request's {@link tenure.Lease}, for example to
+   * read {@code mayHaveRun()}. The attribute is absent if the request is not deduplicated.
+   */
   public static final String LEASE = "tenure.lease";
 
   private static final String EXCHANGE = Exchange.class.getName();
@@ -66,15 +70,20 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     gate = new Gate(client, settings, places, warnings);
   }
 
-  /** Instances with the same {@code service} share their keys, in whatever language. */
+  /**
+   * Returns a builder for a filter that stores its responses through {@code client}. {@code
+   * service} is a name of 1 to 63 characters. All instances with that name share their idempotency
+   * keys, in any language.
+   */
   public static Builder builder(Tenure client, String service) {
     return new Builder(client, service);
   }
 
   /**
-   * Reports that a streamed response is incomplete, although its handler ends it normally. The
-   * response is not stored, and the retry sees {@code mayHaveRun}. Call this before you end the
-   * stream. It does nothing for a request that the filter does not deduplicate.
+   * Tells the filter that a streamed response is incomplete, although its handler will end it
+   * normally. The response is then not stored, and a retry runs the handler with {@code
+   * mayHaveRun()} true. Call this method before you end the stream. It does nothing for a request
+   * that is not deduplicated.
    */
   public static void reportIncomplete(ServletRequest request) {
     if (request.getAttribute(EXCHANGE) instanceof Exchange exchange) {
@@ -82,7 +91,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
   }
 
-  /** The record of a principal's key. */
+  /**
+   * Returns the scope and key under which the filter stores the response for the user {@code
+   * principal} and the idempotency key {@code key}, for example to read that record in a test.
+   */
   public Name nameOf(String principal, String key) {
     return gate.nameOf(principal, key);
   }
@@ -176,15 +188,18 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
   }
 
   /**
-   * Just after Boot's graceful shutdown of the server. Until then, as while Kafka listeners stop, a
-   * load balancer still sends requests here.
+   * Returns the lifecycle phase in which the filter stops: just after Spring Boot's graceful
+   * shutdown of the web server, so that the filter accepts requests for as long as the server does.
    */
   @Override
   public int getPhase() {
     return DEFAULT_PHASE - 1025;
   }
 
-  /** Starts no more handlers, and waits until the running ones have ended and are recorded. */
+  /**
+   * Shuts the filter down: refuses new deduplicated requests with 503, and blocks until the running
+   * handlers have finished and their responses are stored.
+   */
   @Override
   public void stop() {
     places.drain().join();
@@ -195,7 +210,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     var unused = places.drain().thenRun(drained);
   }
 
-  /** The settings of a filter. */
+  /** Configures and creates an {@link IdempotencyFilter}. */
   public static final class Builder {
     private static final int MAX_REQUEST_LIMIT = 1 << 30;
 
@@ -241,8 +256,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * The HTTP methods to deduplicate: POST and PATCH by default. Other requests pass through, even
-     * with a key.
+     * Sets the HTTP methods to deduplicate. The default is POST and PATCH. Requests with other
+     * methods pass through, even if they have an idempotency key.
      */
     public Builder methods(Collection<String> covered) {
       if (covered.isEmpty()) {
@@ -255,7 +270,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
-    /** The name of the header field with the key: {@code Idempotency-Key}. */
+    /**
+     * Sets the name of the request header that contains the idempotency key. The default is {@code
+     * Idempotency-Key}.
+     */
     public Builder header(String name) {
       if (name == null || !name.matches("[!#$%&'*+.^_`|~0-9A-Za-z-]+")) {
         throw new InvalidArgumentException(
@@ -265,16 +283,19 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
-    /** Lets requests without a key pass. By default they are refused. */
+    /**
+     * Sets whether a request without an idempotency key passes through to its handler, without
+     * deduplication. By default such a request gets 400.
+     */
     public Builder optional(boolean isOptional) {
       optional = isOptional;
       return this;
     }
 
     /**
-     * Lets a request without a {@linkplain #principal principal} pass through unprotected, with or
-     * without a key. By default such a request is refused. The first one with a key is logged as a
-     * warning.
+     * Sets whether a request without a {@linkplain #principal user} passes through without
+     * deduplication, even if it has an idempotency key. The first such request with a key is logged
+     * as a warning. By default such a request gets 403.
      */
     public Builder allowAnonymous(boolean isAllowed) {
       allowAnonymous = isAllowed;
@@ -282,10 +303,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Sets the paths whose requests pass through unprotected, such as {@code /login}. Each is
-     * matched against the whole path as the client sent it, with the context path and without the
-     * query. A {@code *} matches any characters, including a slash. An exclusion also overrides
-     * {@link IdempotentEndpoint}.
+     * Sets the paths whose requests are never deduplicated, such as {@code /login}, even if their
+     * handlers have {@link IdempotentEndpoint}. Each pattern is matched against the whole path,
+     * with the context path and without the query. A {@code *} matches any characters, including a
+     * slash.
      */
     public Builder exclude(Collection<String> paths) {
       for (String path : paths) {
@@ -298,37 +319,56 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
-    /** Takes only keys in double quotes, as the IETF draft has them. */
+    /**
+     * Sets whether the idempotency key must be in double quotes, as the IETF draft specifies. An
+     * unquoted key then gets 400. By default both forms are accepted.
+     */
     public Builder strict(boolean isStrict) {
       strict = isStrict;
       return this;
     }
 
-    /** How long a handler is protected without a heartbeat: 30 s. */
+    /**
+     * Sets the lease length: how long retries stay blocked if the process crashes in a handler. A
+     * handler may run longer, because its lease is renewed. The default is 30 seconds.
+     */
     public Builder lease(Duration lease) {
       options = options.lease(Durations.lease(lease));
       return this;
     }
 
-    /** How long a response is kept: 24 h. A later retry runs again. */
+    /**
+     * Sets how long a response is stored for retries. A retry after that time runs the handler
+     * again. The default is 24 hours.
+     */
     public Builder ttl(Duration ttl) {
       options = options.ttl(Durations.ttl(ttl));
       return this;
     }
 
-    /** How long a duplicate waits for the first response before it gets 409: not at all. */
+    /**
+     * Sets how long a duplicate request waits for the response of a first request that is still
+     * running, before it gets 409. The default is not to wait.
+     */
     public Builder waitUpTo(Duration wait) {
       options = options.waitUpTo(wait);
       return this;
     }
 
-    /** Sends a response {@linkplain Options#returnEarly before it is recorded}. */
+    /**
+     * Sets whether a response is sent before the cluster has stored it. That saves a round trip,
+     * but after a crash, a retry can run the handler again although the client saw success. The
+     * default is false.
+     */
     public Builder returnEarly(boolean returnsEarly) {
       options = options.returnEarly(returnsEarly);
       return this;
     }
 
-    /** The longest {@code Retry-After}: one second. */
+    /**
+     * Sets the maximum value of the {@code Retry-After} header in the filter's own error responses,
+     * such as the 409 for a request that is still running. The default is 1 second.
+     */
     public Builder retryAfter(Duration longest) {
       if (longest.isNegative() || longest.toDays() > 1) {
         throw new InvalidArgumentException("retryAfter", "must be 0 s to 1 d");
@@ -338,9 +378,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * How long a client's disconnect is hidden from its handler. After that, a response that is
-     * still being written is passed to the client, so a write fails if the client has left. By
-     * default a handler can write until it returns or exceeds {@link #responseLimit}.
+     * Sets how long a handler can keep writing its response without noticing that the client has
+     * disconnected. After that time, the buffered response is sent, so a write fails if the client
+     * is gone. By default, the response is buffered until the handler returns or exceeds {@link
+     * #responseLimit}, so that it can be stored for a retry.
      */
     public Builder disconnectTimeout(Duration timeout) {
       if (timeout.toMillis() < 1 || timeout.compareTo(Duration.ofDays(1)) > 0) {
@@ -351,7 +392,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * The maximum body size of a deduplicated request, which is held in memory: 1 MiB by default.
+     * Sets the maximum body size of a deduplicated request, which the filter buffers in memory. A
+     * larger request gets 413. The default is 1 MiB.
      */
     public Builder requestLimit(long bytes) {
       requestLimit = size("requestLimit", bytes, MAX_REQUEST_LIMIT);
@@ -359,7 +401,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * The largest body that is stored: 1 MiB, which is also the maximum. A larger one is only sent.
+     * Sets the maximum size of a response body that is stored for retries. The default, and the
+     * maximum, is 1 MiB. A larger response is still sent, but its retries get 409. With a {@link
+     * #receipt}, it is rolled back instead.
      */
     public Builder responseLimit(long bytes) {
       responseLimit = size("responseLimit", bytes, Payload.MAX_BYTES);
@@ -373,7 +417,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return (int) bytes;
     }
 
-    /** The most handlers that run at a time: 1024. */
+    /**
+     * Sets the maximum number of deduplicated requests that this instance runs at a time. Further
+     * requests get 503. The default is 1024.
+     */
     public Builder runningLimit(int handlers) {
       if (handlers < 1) {
         throw new InvalidArgumentException("runningLimit", "must be at least 1");
@@ -382,7 +429,11 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
-    /** Fields that are not stored: {@code Set-Cookie}, because a replay could revive a session. */
+    /**
+     * Sets the response headers that are sent to the first request only, and are neither stored nor
+     * replayed. The list replaces the default, {@code Set-Cookie}, whose replay could revive a
+     * session.
+     */
     public Builder unstoredHeaders(Collection<String> names) {
       unstoredHeaders =
           names.stream()
@@ -392,7 +443,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * The limits and the directory for uploads, which the filter parses in the container's place.
+     * Sets the size limits and the temporary directory for multipart uploads. The filter reads the
+     * body of a deduplicated request, so it parses uploads instead of the servlet container.
      */
     public Builder multipart(MultipartConfigElement config) {
       multipart = requireNonNull(config);
@@ -400,9 +452,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Whose key it is: text, an integer, a UUID or a {@link java.security.Principal}; null for
-     * nobody. By default it is {@link HttpServletRequest#getUserPrincipal}, which Spring Security
-     * supplies.
+     * Sets the function that identifies a request's user. Each user has separate idempotency keys,
+     * so nobody gets another user's response. The function returns a string, an integer, a UUID or
+     * a {@link java.security.Principal}, or null for an anonymous request. The default is {@link
+     * HttpServletRequest#getUserPrincipal}, which Spring Security supplies.
      */
     public Builder principal(Function<HttpServletRequest, ?> ofRequest) {
       principal = requireNonNull(ofRequest);
@@ -410,23 +463,31 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Separates principals that have the same name in different tenants. It takes the same types as
-     * {@link #principal}. With null, a request's record has the same name as without this option.
+     * Sets the function that identifies a request's tenant, so that users with the same name in
+     * different tenants do not share idempotency keys. The function returns a string, an integer, a
+     * UUID or a {@code Principal}. If it returns null, as the default does, keys are separated by
+     * user only.
      */
     public Builder tenant(Function<HttpServletRequest, ?> ofRequest) {
       tenant = requireNonNull(ofRequest);
       return this;
     }
 
-    /** What makes two requests the same, in place of method, path, query and body. It is hashed. */
+    /**
+     * Sets the function that decides whether two requests with one idempotency key are the same
+     * request. The function receives the request and its body, and returns a string, which the
+     * filter hashes. A retry with a different string gets 422. The default compares the method,
+     * path, query and body.
+     */
     public Builder fingerprint(BiFunction<HttpServletRequest, byte[], String> ofRequestAndBody) {
       fingerprint = requireNonNull(ofRequestAndBody);
       return this;
     }
 
     /**
-     * The statuses that are stored: all but 307, 308, 401, 407, 408, 419, 421, 425, 429, 499, 5xx,
-     * and a 4xx that asks for a retry.
+     * Sets which HTTP status codes are stored and replayed to retries. After any other status, a
+     * retry runs the handler again. By default all are stored except 307, 308, 401, 407, 408, 419,
+     * 421, 425, 429, 499, 5xx, and a 4xx that asks for a retry, as with {@code Retry-After}.
      */
     public Builder stores(IntPredicate status) {
       requireNonNull(status);
@@ -434,34 +495,50 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
-    /** Decides in place of {@link #stores} for each whole response within the limit. */
+    /**
+     * Sets a predicate that sees the whole response, and decides whether it is stored and replayed
+     * to retries. If it returns false, a retry runs the handler again. The predicate replaces the
+     * status check of {@link #stores}, except for a response over {@link #responseLimit}.
+     */
     public Builder storesIf(Predicate<HandlerResponse> response) {
       storesIf = requireNonNull(response);
       return this;
     }
 
-    /** Makes the copy that is stored. The first client gets the original. */
+    /**
+     * Sets a function that edits a response before it is stored, for example to remove a secret.
+     * Retries get the edited copy, and the first request gets the original.
+     */
     public Builder strip(UnaryOperator<HandlerResponse> response) {
       strip = requireNonNull(response);
       return this;
     }
 
-    /** Makes the body of the filter's own answers. Status and {@code Retry-After} stay. */
+    /**
+     * Sets a function that renders the body of the filter's own error responses, such as the 409
+     * for a request that is still running. Their status and {@code Retry-After} header do not
+     * change. The default is {@code application/problem+json}.
+     */
     public Builder refusal(Function<Problem, Problem.Body> problem) {
       refusal = requireNonNull(problem);
       return this;
     }
 
-    /** Adds a listener, which gets {@code ran}, {@code replayed}, or the code of a problem. */
+    /**
+     * Adds a metrics listener that receives {@code ran} when a handler starts, {@code replayed}
+     * when a stored response is sent, and the error code, such as {@code key_missing}, when the
+     * filter sends an error of its own.
+     */
     public Builder listener(Consumer<String> outcome) {
       listener = listener.andThen(outcome);
       return this;
     }
 
     /**
-     * Runs each handler in a SQL transaction that also stores its response, as a {@linkplain
-     * tenure.Receipts receipt}. Its writes then happen exactly once. It needs a {@link
-     * #transactionManager}.
+     * Sets whether each deduplicated request runs in one SQL transaction that also stores its
+     * response, as a {@linkplain tenure.Receipts receipt} row. The handler's database writes then
+     * happen exactly once, even after a crash. This needs a {@link #transactionManager} and the
+     * table {@code tenure_receipts}. The default is false.
      */
     public Builder receipt(boolean hasReceipt) {
       receipt = hasReceipt;
@@ -469,8 +546,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Runs such requests {@linkplain tenure.ReceiptFallback on their receipts alone} while the
-     * cluster is unavailable. The client has the limits.
+     * Sets whether requests that have a {@link #receipt} still run while the Tenure cluster is
+     * unavailable, with only the receipt row in the SQL database to prevent duplicates. By default
+     * they get 503. The timeout and limit are settings of the client, such as {@link
+     * tenure.TenureBuilder#fallbackLimit}.
      */
     public Builder fallback(boolean hasFallback) {
       fallback = hasFallback;
@@ -478,8 +557,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Rolls such a request back, with a 500, if an exception handler turns its exception into a
-     * success. By default it commits, with a warning.
+     * Sets what happens to a request with a {@link #receipt} if its handler throws, and an
+     * {@code @ExceptionHandler} turns the exception into a successful response. With true, the SQL
+     * transaction is rolled back, and the client gets 500. By default the transaction commits, with
+     * a warning.
      */
     public Builder rollbackOnError(boolean rollsBack) {
       rollbackOnError = rollsBack;
@@ -487,9 +568,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Whether a request with a {@linkplain #receipt receipt} writes only those changes to JPA
-     * entities that the application's own transactions would have written. With false, the
-     * request's commit also writes what a handler changes outside them, such as a form that failed
+     * Sets whether a request with a {@link #receipt} discards the changes to JPA entities that the
+     * application's own transactions would not have saved. With false, the request's commit also
+     * saves what a handler changed outside those transactions, such as a form that failed
      * validation. The default is false, with a warning at startup.
      */
     public Builder discardUnsavedChanges(boolean discards) {
@@ -498,8 +579,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * The maximum number of open request transactions: one less than the pool's size, if that is
-     * known. Further requests queue.
+     * Sets the maximum number of requests with a {@link #receipt} that hold a SQL transaction at
+     * the same time. Further requests queue. The default is one less than the connection pool's
+     * size, if that is known.
      */
     public Builder transactionLimit(int transactions) {
       if (transactions < 1) {
@@ -509,7 +591,11 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
-    /** How long a request queues for its transaction before it gets 503: 30 s. */
+    /**
+     * Sets how long a request with a {@link #receipt} waits for its turn to open a SQL transaction
+     * while {@link #transactionLimit} is reached. The request then gets 503. The default is 30
+     * seconds.
+     */
     public Builder queueTimeout(Duration timeout) {
       if (timeout.isNegative() || timeout.compareTo(Duration.ofDays(1)) > 0) {
         throw new InvalidArgumentException("queueTimeout", "must be 0 s to 1 d");
@@ -518,22 +604,27 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
-    /** The schema, isolation level and wait of those receipts. */
+    /**
+     * Sets the options of the SQL transaction in which a request with a {@link #receipt} runs: the
+     * receipt table's schema, the isolation level, and how long to wait for a concurrent
+     * transaction with the same key.
+     */
     public Builder receiptOptions(ReceiptOptions ofRequests) {
       receiptOptions = requireNonNull(ofRequests);
       return this;
     }
 
     /**
-     * The JDBC or JPA manager of those transactions. It is asked for once. The starter supplies the
-     * primary one.
+     * Sets the JDBC or JPA transaction manager that opens the SQL transaction of each request with
+     * a {@link #receipt}. The supplier is called once, when the manager is first needed. The
+     * starter supplies the application's primary manager.
      */
     public Builder transactionManager(Supplier<PlatformTransactionManager> manager) {
       transactionManager = requireNonNull(manager);
       return this;
     }
 
-    /** Makes the filter. */
+    /** Creates the idempotency filter with this builder's settings. */
     public IdempotencyFilter build() {
       Supplier<PlatformTransactionManager> manager = transactionManager;
 

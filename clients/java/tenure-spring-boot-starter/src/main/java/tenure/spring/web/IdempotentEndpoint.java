@@ -8,11 +8,13 @@ import java.lang.annotation.Target;
 import org.springframework.transaction.annotation.Isolation;
 
 /**
- * Sets the options of {@link IdempotencyFilter} for one Spring MVC handler, or for all handlers of
- * a controller. Requests to an annotated handler are deduplicated at any path. An annotation on a
- * method replaces that of its class, and also applies to PUT and DELETE.
+ * Overrides the settings of the {@link IdempotencyFilter} for one Spring MVC handler method, or for
+ * all handlers of a controller. An annotated handler is deduplicated even outside the filter's URL
+ * patterns. An annotation on a method replaces that of its class, and also turns on deduplication
+ * for PUT and DELETE.
  *
- * <p>What is left empty has the filter's value. Each text may have placeholders.
+ * <p>An attribute that is left empty has the filter's value. String attributes may contain property
+ * placeholders.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
@@ -24,36 +26,55 @@ public @interface IdempotentEndpoint {
    */
   boolean enabled() default true;
 
-  /** Whether a request without a key is refused: {@code "true"} or {@code "false"}. */
+  /**
+   * Whether a request without an idempotency key gets 400 ({@code "true"}), or passes through
+   * without deduplication ({@code "false"}). If empty, the filter's setting applies.
+   */
   String keyRequired() default "";
 
-  /** How long the handler is protected without a heartbeat. */
+  /**
+   * The lease length, such as {@code 10s}: how long retries stay blocked if the process crashes in
+   * this handler. The handler may run longer, because the lease is renewed. If empty, the filter's
+   * setting applies.
+   */
   String lease() default "";
 
-  /** How long the response is kept. */
+  /**
+   * How long this handler's response is stored for retries, such as {@code 7d}. A later retry runs
+   * the handler again. If empty, the filter's setting applies.
+   */
   String ttl() default "";
 
-  /** How long a duplicate waits for the first response. */
+  /**
+   * How long a duplicate request waits for the response of a first request that is still running,
+   * such as {@code 5s}, before it gets 409. If empty, the filter's setting applies.
+   */
   String waitUpTo() default "";
 
   /**
-   * Whether the handler runs in a transaction whose receipt is its response: {@code "true"} or
-   * {@code "false"}.
+   * Whether this handler runs in one SQL transaction that also stores its response, so that its
+   * database writes happen exactly once: {@code "true"} or {@code "false"}. If empty, the filter's
+   * setting applies.
    */
   String receipt() default "";
 
-  /** The isolation level of that transaction. */
+  /**
+   * The isolation level of the SQL transaction in which this handler runs with its {@link
+   * #receipt}. {@code DEFAULT} uses the filter's setting. Any other level requires a receipt.
+   */
   Isolation isolation() default Isolation.DEFAULT;
 
   /**
-   * Whether the handler runs on its receipt alone while the cluster is unavailable: {@code "true"}
-   * or {@code "false"}.
+   * Whether this handler still runs while the Tenure cluster is unavailable, with only its {@link
+   * #receipt} row in the SQL database to prevent duplicates: {@code "true"} or {@code "false"}. If
+   * empty, the filter's setting applies.
    */
   String fallback() default "";
 
   /**
-   * Whether the response is sent {@linkplain tenure.Options#returnEarly before it is recorded}:
-   * {@code "true"} or {@code "false"}.
+   * Whether the response is sent before the cluster has stored it: {@code "true"} or {@code
+   * "false"}. That saves a round trip, but after a crash, a retry can run the handler again. If
+   * empty, the filter's setting applies.
    */
   String returnEarly() default "";
 }

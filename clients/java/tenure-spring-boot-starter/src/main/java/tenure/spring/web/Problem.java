@@ -5,17 +5,23 @@ import java.util.Map;
 import java.util.OptionalInt;
 import tools.jackson.databind.json.JsonMapper;
 
-/** An answer of the filter itself, as an RFC 9457 problem. */
+/**
+ * An error response that the idempotency filter itself sends, such as 409 for a request that is
+ * still running, in the form of RFC 9457 problem details.
+ */
 public final class Problem {
   /**
-   * The body of an answer.
+   * The rendered body of an error response of the idempotency filter.
    *
-   * @param contentType its media type
-   * @param bytes its content
+   * @param contentType the value of the {@code Content-Type} header
+   * @param bytes the body's content
    */
   @SuppressWarnings("ArrayRecordComponent") // It is sent at once, and never compared.
   public record Body(String contentType, byte[] bytes) {
-    /** Refuses what cannot be sent. */
+    /**
+     * Creates an error body. Throws {@code IllegalArgumentException} if either argument is null, or
+     * the content type is not printable ASCII.
+     */
     public Body {
       if (contentType == null || !contentType.matches("[ -~]+") || bytes == null) {
         throw new IllegalArgumentException("a body needs a media type in ASCII, and bytes");
@@ -47,47 +53,63 @@ public final class Problem {
     return new Problem(code, detail.replace(header, field), responseStatus, expired, field);
   }
 
-  /** The HTTP status. */
+  /** Returns the HTTP status code of this error response, such as 409. */
   public int status() {
     return code.status;
   }
 
-  /** The name of the problem for programs, such as {@code key_missing}. */
+  /**
+   * Returns the machine-readable error code, such as {@code key_missing} or {@code in_progress}.
+   */
   public String code() {
     return code.text();
   }
 
-  /** A summary, which is the same for each problem with this code. */
+  /** Returns a short summary for people, which is the same for all errors with this code. */
   public String title() {
     return code.title.replace(KeyField.DEFAULT_NAME, header);
   }
 
-  /** What happened, and what the client can do. */
+  /**
+   * Returns an explanation for people of what happened to this request, and what the client can do.
+   */
   public String detail() {
     return detail;
   }
 
-  /** Whether the same request can succeed later. */
+  /**
+   * Returns whether the client should retry: whether the same request with the same idempotency key
+   * can succeed later.
+   */
   public boolean retryable() {
     return code.isRetryable();
   }
 
-  /** {@code refused} if no handler ran for this request, and else {@code unknown}. */
+  /**
+   * Returns {@code refused} if the handler did not run for this request, or {@code unknown} if it
+   * ran and may have had its side effect.
+   */
   public String outcome() {
     return code.hasRun() ? "unknown" : "refused";
   }
 
-  /** The status of a response that was not kept. */
+  /**
+   * Returns the HTTP status of the original response if this error tells a retry that the first
+   * request finished, but its response was not stored. Otherwise returns empty.
+   */
   public OptionalInt responseStatus() {
     return responseStatus;
   }
 
-  /** Whether the record waits for an operator. */
+  /**
+   * Returns whether the first request's lease has expired in a scope with the manual takeover
+   * policy, so that retries are refused until an operator resolves the key.
+   */
   public boolean expired() {
     return expired;
   }
 
-  /** The problem as {@code application/problem+json}. */
+  /** Renders this error in the default format, {@code application/problem+json}. */
   public Body toJson() {
     Map<String, Object> members = new LinkedHashMap<>();
     members.put("type", "urn:tenure:problem:" + code());
