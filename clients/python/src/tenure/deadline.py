@@ -65,8 +65,8 @@ class LeaseDeadline:
         self.renew(acquired.sent_at)
 
     def renew(self, sent_at: float) -> None:
-        """Moves the local deadline forward, and schedules the next heartbeat, after a successful
-        acquire or heartbeat. ``sent_at`` is when that request was sent, in seconds on
+        """Internal: moves the local deadline forward, and schedules the next heartbeat, after a
+        successful acquire or heartbeat. ``sent_at`` is when that request was sent, in seconds on
         :func:`tenure.clock.now`. The deadline is 90% of the lease duration later, to allow for
         clock drift."""
         self.deadline = max(self.deadline, sent_at + self.lease * (1 - 1 / MARGIN_PART))
@@ -74,23 +74,23 @@ class LeaseDeadline:
         self.early = self.lease / HEARTBEATS * EARLY
 
     def limit_hold(self, seconds: float) -> None:
-        """Applies ``max_hold``: after ``seconds`` from now, the lease is treated as lost, and its
-        heartbeats stop."""
+        """Internal: applies ``max_hold``: after ``seconds`` from now, the lease is treated as lost,
+        and its heartbeats stop."""
         self.hold_until = clock.now() + seconds
 
     def left(self) -> float:
-        """Returns the seconds for which the lease is still certainly held. The value is negative
-        once the local deadline has passed."""
+        """Internal: returns the seconds for which the lease is still certainly held. The value is
+        negative once the local deadline has passed."""
         return self.deadline - clock.now()
 
     def is_inherited(self) -> bool:
-        """Returns whether the current process is a forked child of the process that holds the
-        lease. A child must not extend or end the lease."""
+        """Internal: returns whether the current process is a forked child of the process that holds
+        the lease. A child must not extend or end the lease."""
         return self.process != os.getpid()
 
     def look(self) -> LeaseLost | None:
-        """Returns a :class:`LeaseLost` with the reason if the lease is lost, or its deadline or
-        ``max_hold`` has passed. Otherwise returns None. A lost lease stays lost."""
+        """Internal: returns a :class:`LeaseLost` with the reason if the lease is lost, or its
+        deadline or ``max_hold`` has passed. Otherwise returns None. A lost lease stays lost."""
         if self.lost is None and self.left() <= 0:
             self.lost = LeaseLost("expired")
         elif self.lost is None and self.hold_until <= clock.now():
@@ -100,47 +100,48 @@ class LeaseDeadline:
         return self.lost
 
     def over(self) -> LeaseLost | None:
-        """Returns a :class:`LeaseLost` with the reason if the action must stop, and otherwise None.
-        The action must stop if the lease is lost, and also once the holder has sent its result."""
+        """Internal: returns a :class:`LeaseLost` with the reason if the action must stop, and
+        otherwise None. The action must stop if the lease is lost, and also once the holder has sent
+        its result."""
         lost = self.look()
         return LeaseLost("completed", self.token) if lost is None and self.completes else lost
 
     def is_completed(self) -> bool:
-        """Returns whether the cluster has refused a heartbeat because this same lease had already
-        stored its result. That response can arrive before the response to the complete."""
+        """Internal: returns whether the cluster has refused a heartbeat because this same lease had
+        already stored its result. That response can arrive before the response to the complete."""
         lost = self.lost
         return lost is not None and lost.reason == "completed" and lost.current_token == self.token
 
     def give_up(self) -> None:
-        """Marks the lease as lost with the reason "expired", unless it is already lost. The client
-        calls this method when it can send no more heartbeats."""
+        """Internal: marks the lease as lost with the reason "expired", unless it is already lost.
+        The client calls this method when it can send no more heartbeats."""
         if self.lost is None:
             self.lost = LeaseLost("expired")
 
     def lose(self, lost: LeaseLost) -> None:
-        """Marks the lease as lost with the reason ``lost``, after the cluster has refused its token
-        or the holder has ended the lease. An earlier reason is replaced only if it was
+        """Internal: marks the lease as lost with the reason ``lost``, after the cluster has refused
+        its token or the holder has ended the lease. An earlier reason is replaced only if it was
         "expired"."""
         if self.lost is None or self.lost.reason == "expired":
             self.lost = lost
 
     def next_news(self) -> float:
-        """Returns how many seconds a waiter may sleep before it checks again whether the lease is
-        lost: until the next heartbeat, the deadline or the end of ``max_hold``, whichever is
-        first."""
+        """Internal: returns how many seconds a waiter may sleep before it checks again whether the
+        lease is lost: until the next heartbeat, the deadline or the end of ``max_hold``, whichever
+        is first."""
         now = clock.now()
         end = min(self.deadline, self.hold_until)
         return max(0.001, min(end - now, max(PAUSE, self.next_beat - self.early - now)))
 
     def missed(self) -> None:
-        """Schedules a retry 5 to 50 milliseconds after a failed heartbeat, which leaves time for
-        more retries before the lease expires."""
+        """Internal: schedules a retry 5 to 50 milliseconds after a failed heartbeat, which leaves
+        time for more retries before the lease expires."""
         self.next_beat, self.early = clock.now() + max(0.005, min(PAUSE, self.lease / 10)), 0.0
 
     def beat_limits(self, send_timeout: float) -> Limits:
-        """Returns the timeouts for one heartbeat. Its retries may take the rest of the lease. Each
-        request may take ``send_timeout`` seconds, but at most a third of the lease duration, which
-        leaves time to try another node."""
+        """Internal: returns the timeouts for one heartbeat. Its retries may take the rest of the
+        lease. Each request may take ``send_timeout`` seconds, but at most a third of the lease
+        duration, which leaves time to try another node."""
         interval = max(self.lease / HEARTBEATS, LEAST)
         return Limits(max(self.left(), interval), min(send_timeout, interval))
 

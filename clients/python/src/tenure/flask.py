@@ -23,7 +23,11 @@ _BODY = "tenure.body"
 class Idempotency:
     """A Flask extension that deduplicates POST and PATCH requests by their ``Idempotency-Key``
     header. The first request runs the view, and its response is stored. A retry gets the stored
-    response without running the view. Creating the extension installs it::
+    response without running the view. By default, a request without a key gets 400. A response that
+    invites a retry, such as 5xx, 429, 408 or 401, is not stored, so the retry runs the view again,
+    as it does after a crash.
+
+    Creating the extension installs it::
 
         Idempotency(app, client, "shop", lambda: current_user.get_id())
 

@@ -20,14 +20,14 @@ TLS_ONLY = "speaks only TLS"
 
 
 class NoNode(Exception):
-    """An endpoint's response to the RPC handshake has no HTTP address of a Tenure node, for example
-    because the endpoint is another program or requires TLS. The message says why, and what to
-    do."""
+    """Internal: an endpoint's response to the RPC handshake has no HTTP address of a Tenure node,
+    for example because the endpoint is another program or requires TLS. The message says why, and
+    what to do."""
 
 
 def hello(credential: str | None) -> bytes:
-    """Returns the handshake bytes that the client sends to a node's RPC port to learn the node's
-    HTTP address. They include ``credential``, if one is given."""
+    """Internal: returns the handshake bytes that the client sends to a node's RPC port to learn the
+    node's HTTP address. They include ``credential``, if one is given."""
     handshake = {
         "protocols": {"min": 3, "max": 65535},
         "build": {"build": "python", "min": 1, "max": 65535},
@@ -40,16 +40,16 @@ def hello(credential: str | None) -> bytes:
 
 
 class Reader:
-    """Buffers the bytes from a node's RPC port until its length-prefixed response to the handshake
-    is complete."""
+    """Internal: buffers the bytes from a node's RPC port until its length-prefixed response to the
+    handshake is complete."""
 
     def __init__(self) -> None:
         self._bytes = bytearray()
 
     def feed(self, data: bytes) -> bytes | None:
-        """Appends received bytes to the buffer. Empty ``data`` means that the connection was
-        closed. Returns None if more bytes are needed. Returns all buffered bytes once the handshake
-        response is complete, has reached 4 KiB, or the connection was closed."""
+        """Internal: appends received bytes to the buffer. Empty ``data`` means that the connection
+        was closed. Returns None if more bytes are needed. Returns all buffered bytes once the
+        handshake response is complete, has reached 4 KiB, or the connection was closed."""
         self._bytes += data
         length = int.from_bytes(self._bytes[:4], "little")
         is_complete = len(self._bytes) >= 4 + min(length, FRAME_BYTES)
@@ -57,9 +57,9 @@ class Reader:
 
 
 def http_address(answer: bytes) -> str:
-    """Returns the node's HTTP address (``host:port``) from its response to the RPC handshake.
-    Raises :class:`NoNode` if the response is a refusal, has no address, or is not from a Tenure
-    node."""
+    """Internal: returns the node's HTTP address (``host:port``) from its response to the RPC
+    handshake. Raises :class:`NoNode` if the response is a refusal, has no address, or is not from a
+    Tenure node."""
     if not answer:
         raise NoNode(
             f"it closes connections without responding: if it is not a Tenure node, {ADVICE}; "

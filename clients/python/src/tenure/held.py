@@ -77,6 +77,7 @@ class Held:
 
         True after a takeover from a holder that stored no result. Also true if this attempt ID
         already held the lease, because the caller restarted after a crash, or a response was lost.
+        False if the earlier run's record was released or has outlived its TTL.
         """
         return self.took_over is not None or self.acquired.resumed
 
@@ -127,8 +128,8 @@ class Held:
         """Calls ``body`` in a SQL transaction that commits at most once for this lease's scope and
         key, and returns its result. The transaction also stores the result in a *receipt*, a row of
         the table ``tenure_receipts``. If the receipt already exists, ``body`` does not run, and the
-        stored result is returned. So the writes are never repeated, even if a holder crashes or is
-        paused.
+        stored result is returned. So while the receipt exists, the writes are not repeated, even if
+        a holder crashes or is paused.
 
         ``db`` is a psycopg 3 or Django connection, a SQLAlchemy Engine, Connection or Session, or a
         :class:`tenure.receipts.Adapter`. ``body`` gets the library's transaction object, and must

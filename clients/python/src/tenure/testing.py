@@ -243,16 +243,18 @@ class Cluster:
         self.call("DELETE", "faults")
 
     def crash_leader(self, back_after: Seconds = 1) -> int:
-        """Simulates a power failure of the leader, and returns its node ID. The node restarts after
-        ``back_after`` seconds, without the writes that it had not synced to disk. Start the cluster
-        with ``nodes=3``, so that another node can take over."""
+        """Simulates a power failure of the leader, and returns its node ID without waiting for a
+        new leader or the recovery. The node restarts after ``back_after`` seconds (at most 10
+        minutes), without the writes that it had not synced to disk. Raises ValueError unless the
+        cluster has at least 3 nodes."""
         return self.leader("crash", back_after)
 
     def leader(self, do: str, duration: Seconds = 1) -> int:
-        """Injects a fault into the current leader for ``duration`` seconds, and returns its node
-        ID. ``do`` is "crash" (a power failure), "isolate" (a network partition from the other
-        nodes), "pause" (a frozen process) or "transfer" (another node becomes the leader). Start
-        the cluster with ``nodes=3``."""
+        """Injects a fault into the current leader, and returns its node ID without waiting for a
+        new leader or the recovery. ``do`` is "crash" (a power failure), "isolate" (a network
+        partition from the other nodes) or "pause" (a frozen process), which end after ``duration``
+        seconds (at most 10 minutes), or "transfer" (another node becomes the leader). Raises
+        ValueError unless the cluster has at least 3 nodes."""
         body = {"do": do, "for_ms": milliseconds(duration)}
         node: int = self.call("POST", "leader", body)["node"]
         return node

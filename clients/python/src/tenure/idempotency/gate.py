@@ -124,29 +124,29 @@ class Gate:
         self._warned: set[object] = set()
 
     def covers(self, method: str, field: str | None) -> bool:
-        """Returns whether a request must be deduplicated: its ``method`` is one of the option
-        ``methods``, and it has a key or keys are required. ``field`` is the value of its
+        """Internal: returns whether a request must be deduplicated: its ``method`` is one of the
+        option ``methods``, and it has a key or keys are required. ``field`` is the value of its
         ``Idempotency-Key`` header, or None."""
         # Flask and Django route "post" as POST.
         return method.upper() in self._methods and (field is not None or not self.options.optional)
 
     def excludes(self, target: bytes) -> bool:
-        """Returns whether the option ``exclude`` exempts a request from deduplication. ``target``
-        is the request's path with its query, which is ignored."""
+        """Internal: returns whether the option ``exclude`` exempts a request from deduplication.
+        ``target`` is the request's path with its query, which is ignored."""
         path = target.partition(b"?")[0].decode("latin-1")
         return any(pattern.match(path) for pattern in self._excluded)
 
     def check_key_early(self, field: str | None) -> None:
-        """Validates the ``Idempotency-Key`` header value ``field`` before authentication, and
-        raises :class:`Problem` (400) if it is missing or malformed. Does nothing with
+        """Internal: validates the ``Idempotency-Key`` header value ``field`` before authentication,
+        and raises :class:`Problem` (400) if it is missing or malformed. Does nothing with
         ``allow_anonymous``, because an anonymous request needs no key."""
         if not self.options.allow_anonymous:
             self.key(field)
 
     def lets_pass(self, principal: object, field: str | None) -> bool:
-        """Returns whether a request skips deduplication because it is anonymous (``principal`` is
-        None or empty) and ``allow_anonymous`` is set. Logs a warning the first time that such a
-        request has an ``Idempotency-Key`` header, whose value is ``field``."""
+        """Internal: returns whether a request skips deduplication because it is anonymous
+        (``principal`` is None or empty) and ``allow_anonymous`` is set. Logs a warning the first
+        time that such a request has an ``Idempotency-Key`` header, whose value is ``field``."""
         passes = self.options.allow_anonymous and principal in (None, "")
         if passes and field is not None:
             self.warn_once(
@@ -158,36 +158,37 @@ class Gate:
         return passes
 
     def warn_once(self, subject: object, warning: str) -> None:
-        """Logs ``warning`` with the service's name, unless this middleware has already logged a
-        warning for ``subject``, which is any hashable value."""
+        """Internal: logs ``warning`` with the service's name, unless this middleware has already
+        logged a warning for ``subject``, which is any hashable value."""
         if subject not in self._warned:
             self._warned.add(subject)
             log.warning("%s: %s", self._service, warning)
 
     def watch(self) -> Watch:
-        """Starts the OpenTelemetry span of a request, and returns a context manager that reports
-        its progress and ends the span. If the client is not instrumented, the returned object does
-        nothing."""
+        """Internal: starts the OpenTelemetry span of a request, and returns a context manager that
+        reports its progress and ends the span. If the client is not instrumented, the returned
+        object does nothing."""
         telemetry = self._keeper.cluster.telemetry
         return UNWATCHED if telemetry is None else telemetry.request(self._service)
 
     def note(self, outcome: str) -> None:
-        """Reports the current request's outcome, such as "ran" or "failed", to the OpenTelemetry
-        span and metrics. Does nothing if the client is not instrumented."""
+        """Internal: reports the current request's outcome, such as "ran" or "failed", to the
+        OpenTelemetry span and metrics. Does nothing if the client is not instrumented."""
         if (telemetry := self._keeper.cluster.telemetry) is not None:
             telemetry.note(self._service, outcome)
 
     def key(self, field: str | None) -> str:
-        """Returns the idempotency key from the ``Idempotency-Key`` header value ``field``, without
-        its quotes. Raises :class:`Problem` (400) if the header is missing or malformed."""
+        """Internal: returns the idempotency key from the ``Idempotency-Key`` header value
+        ``field``, without its quotes. Raises :class:`Problem` (400) if the header is missing or
+        malformed."""
         if field is None:
             raise Problem("key_missing")
         return read_key(field, self.options.strict)
 
     def scope(self, principal: Principal) -> str:
-        """Returns the scope that holds the records of the authenticated user ``principal``. Raises
-        :class:`Problem`: 403 if ``principal`` is None or empty, and 500 if it is not a string, an
-        integer or a UUID."""
+        """Internal: returns the scope that holds the records of the authenticated user
+        ``principal``. Raises :class:`Problem`: 403 if ``principal`` is None or empty, and 500 if it
+        is not a string, an integer or a UUID."""
         if principal is None or principal == "":
             raise Problem("no_principal")
         try:
@@ -198,8 +199,8 @@ class Gate:
         raise Problem("internal")
 
     def check_size(self, size: int) -> None:
-        """Raises :class:`Problem` (413) if a request body of ``size`` bytes exceeds the option
-        ``request_limit``."""
+        """Internal: raises :class:`Problem` (413) if a request body of ``size`` bytes exceeds the
+        option ``request_limit``."""
         limit = self.options.request_limit
         if size > limit:
             raise Problem(
@@ -209,8 +210,8 @@ class Gate:
     def identity(
         self, request: Any, method: str, target: bytes, content_type: str | None, body: bytes
     ) -> Identity:
-        """Returns the hashes by which a retry is recognized as the same request. They cover the
-        method, ``target`` (the path with its query) and body, or else what the option
+        """Internal: returns the hashes by which a retry is recognized as the same request. They
+        cover the method, ``target`` (the path with its query) and body, or else what the option
         ``fingerprint`` returns for ``request`` and ``body``."""
         identity = identity_of(method, target, content_type, body)
         if self.options.fingerprint is None:
@@ -228,8 +229,8 @@ class Gate:
         *,
         waits: bool = True,
     ) -> Call[Holding | Reply]:
-        """Acquires the lease for a request's key. Returns the lease if the handler must run, or the
-        stored response if the request has already completed.
+        """Internal: acquires the lease for a request's key. Returns the lease if the handler must
+        run, or the stored response if the request has already completed.
 
         Raises :class:`Problem` if the key is in progress (409), was used for a different request
         (422), or the cluster is unavailable (503). ``waits=False`` ignores the option ``wait``. End
@@ -294,23 +295,23 @@ class Gate:
         return replayed(record.payload, accept_encoding)
 
     def leave(self, holding: Holding, cause: Cause) -> None:
-        """Stops counting a request as running, without blocking. If its lease ``holding`` has not
-        ended yet, the client releases it, abandons it or lets it expire in the background,
+        """Internal: stops counting a request as running, without blocking. If its lease ``holding``
+        has not ended yet, the client releases it, abandons it or lets it expire in the background,
         depending on ``cause``."""
         holding.leave(cause)
         self._running.discard(holding)
 
     def close(self, holding: Holding) -> None:
-        """Notes that the application has finished with the request that has the lease ``holding``.
-        The client then stops waiting for the commit of any receipt transaction that the handler
-        left open."""
+        """Internal: notes that the application has finished with the request that has the lease
+        ``holding``. The client then stops waiting for the commit of any receipt transaction that
+        the handler left open."""
         if holding.ledger is not None:
             holding.ledger.give_up()
 
     @contextlib.contextmanager
     def draining(self) -> Iterator[None]:
-        """Returns a context manager for shutdown. During its block, new requests that would be
-        deduplicated get 503, while running requests continue."""
+        """Internal: returns a context manager for shutdown. During its block, new requests that
+        would be deduplicated get 503, while running requests continue."""
         this = object()
         self._drains.add(this)
         try:
@@ -319,8 +320,8 @@ class Gate:
             self._drains.discard(this)
 
     def idle(self) -> Call[None]:
-        """Waits, without a timeout, until none of this middleware's deduplicated requests is
-        running."""
+        """Internal: waits, without a timeout, until none of this middleware's deduplicated requests
+        is running."""
         while self._running:
             yield Pause(0.01)
 
@@ -341,7 +342,7 @@ class Gate:
     def conclude(
         self, holding: Holding, reply: Reply, *, may_store: bool = True
     ) -> Call[Fields | Reply]:
-        """Ends the lease ``holding`` after the handler has produced the complete response
+        """Internal: ends the lease ``holding`` after the handler has produced the complete response
         ``reply``. Stores the response if it is final and ``may_store`` is true. Otherwise a retry
         runs the handler again.
 
@@ -368,10 +369,10 @@ class Gate:
     def fail(
         self, holding: Holding, error: BaseException | None, *, has_head: bool
     ) -> Call[Reply | None]:
-        """Ends the lease ``holding`` without storing a response, because the handler raised
-        ``error``, or returned (``error`` is None) before its response was complete. ``has_head``
-        says whether the handler had produced a status and headers. Returns an error response to
-        send, or None if the web server should handle the failure."""
+        """Internal: ends the lease ``holding`` without storing a response, because the handler
+        raised ``error``, or returned (``error`` is None) before its response was complete.
+        ``has_head`` says whether the handler had produced a status and headers. Returns an error
+        response to send, or None if the web server should handle the failure."""
         cause = cause_of(error, holding)
         if error is None or (has_head and cause is Cause.FAILED):
             cause = Cause.CUT_OFF
@@ -386,9 +387,9 @@ class Gate:
         return self.refusal(Problem("lease_lost" if was_lost else "response_broken"))
 
     def end(self, holding: Holding, cause: Cause) -> Call[bool]:
-        """Ends a request's lease ``holding`` without storing a response, so that a retry runs the
-        handler again. ``cause`` decides whether the lease is released, abandoned or left to expire.
-        Returns whether the lease had already been lost."""
+        """Internal: ends a request's lease ``holding`` without storing a response, so that a retry
+        runs the handler again. ``cause`` decides whether the lease is released, abandoned or left
+        to expire. Returns whether the lease had already been lost."""
         self.note("failed")
         was_lost = holding.was_lost() and self.breaker is None
         if not self._skips_cluster():
@@ -404,9 +405,10 @@ class Gate:
         return retry_cause(reply) is None if stores is is_last_word else stores(reply.status)
 
     def payload(self, holding: Holding, reply: Reply) -> Payload | None:
-        """Returns the payload to store for the response ``reply``, or None if the response is not
-        final and a retry should run the handler again. If the response is too large, or a
-        ``store``, ``stores`` or ``strip`` hook raises, the payload has only the status."""
+        """Internal: returns the payload to store for the response ``reply``, or None if the
+        response is not final and a retry should run the handler again. If the response is too
+        large, or a ``store``, ``stores`` or ``strip`` hook raises, the payload has only the
+        status."""
         try:
             return self._payload(reply)
         except Exception:
@@ -430,8 +432,8 @@ class Gate:
         return payload
 
     def record(self, holding: Holding, payload: Payload) -> Call[Fields]:
-        """Stores ``payload``, an encoded response, in the cluster, and ends the request's lease
-        ``holding``. Returns the headers to add to the response: none on success, and
+        """Internal: stores ``payload``, an encoded response, in the cluster, and ends the request's
+        lease ``holding``. Returns the headers to add to the response: none on success, and
         ``Idempotency-Recorded: false`` if the response is not stored yet. A cluster error is
         logged, not raised."""
         self.note("ran")
@@ -464,9 +466,9 @@ class Gate:
         return []
 
     def refusal(self, problem: Problem) -> Reply:
-        """Returns the HTTP error response for ``problem``, such as a 409 for a key that is in
-        progress. The body is ``application/problem+json``, unless the option ``refusal`` replaces
-        it."""
+        """Internal: returns the HTTP error response for ``problem``, such as a 409 for a key that
+        is in progress. The body is ``application/problem+json``, unless the option ``refusal``
+        replaces it."""
         self.note(str(problem.document["code"]))
         reply = problem.render(self.options.header, self._retry_after)
         if self.options.refusal is None:

@@ -66,7 +66,7 @@ Item = TypeVar("Item")
 
 
 class AsyncClient(Settings):
-    """A client of one cluster, for asyncio. It runs actions once per key, and provides leases and
+    """A client of one cluster, for asyncio. It deduplicates actions by key, and provides leases and
     locks. Create one client, and share it within the process.
 
     Durations are seconds or timedeltas. The constructor's arguments are:
@@ -249,7 +249,8 @@ class AsyncClient(Settings):
         """Waits up to ``wait`` seconds for the holder of a record to finish, without acquiring the
         record. Returns :class:`Replay` with the result if the record is complete, :class:`Absent`
         if there is no record, :class:`LeaseExpired` if the holder's lease has expired, and
-        :class:`TimedOut` if the record is still in progress."""
+        :class:`TimedOut` if the record is still in progress when the time is up. A timeout raises
+        nothing."""
         call = operations.wait(self._cluster, scope, key, self._cluster.limits(timeout, wait))
         return await self._connections().drive(call)
 
@@ -401,8 +402,9 @@ class AsyncClient(Settings):
         unreachable, it raises :class:`Unavailable` or :class:`OutcomeUnknown`, unless
         ``wait_through_outage`` makes it keep waiting until ``timeout``.
 
-        Leaving the block releases the lock, also after an exception. It raises :class:`LeaseLost`
-        if the lock was lost, or was held for longer than ``max_hold`` seconds.
+        Leaving the block releases the lock, also after an exception, except that in a manual scope
+        an exception leaves the lock for an operator. The exit raises :class:`LeaseLost` if the lock
+        was lost, or was held for longer than ``max_hold`` seconds.
 
         A ``limit`` from 2 to 256 makes the lock a semaphore with that many holders. ``lease`` is
         how long a crashed holder blocks the lock (30 seconds by default). ``holder`` is the display
@@ -416,8 +418,8 @@ class AsyncClient(Settings):
     async def holders(self, scope: str, key: Key) -> AsyncIterator[Holder | None]:
         """Watches a lock, for example to follow a leader election. Yields the current holder, or
         None if the lock is free, and then waits and yields again on each change, forever. A
-        short-lived holder may be missed. Raises :class:`Unavailable` if the cluster is
-        unreachable."""
+        short-lived holder may be missed, and on a semaphore only slot 0 is watched. Raises
+        :class:`Unavailable` if the cluster is unreachable."""
         watch = HolderWatch(self._cluster, scope, key)
         while True:
             yield await self._connections().drive(watch.next())
@@ -504,7 +506,7 @@ class AsyncClient(Settings):
         ``fn`` may still be running in a thread, the lease is left to expire.
 
         Raises :class:`AlreadyInProgress` if another caller is running the action,
-        :class:`FingerprintMismatch` if the key was used for a different request, and
+        :class:`FingerprintMismatch` if the key was completed for a different request, and
         :class:`NoResult` if an earlier result cannot be returned. Raises :class:`NotRecorded`,
         which has the value, if ``fn`` returned but its result could not be stored in time. The
         client then retries in the background, as it does if the caller is cancelled after ``fn``
@@ -657,9 +659,10 @@ class AsyncClient(Settings):
         timeout: Duration | None = None,
         join: bool | None = None,
     ) -> Outcomes[Any]:
-        """Runs ``action`` once per key for many items, such as the messages from one poll of a
-        queue. ``key`` returns an item's key. Items whose key has already completed are skipped, and
-        the requests to the cluster are batched.
+        """Runs ``action`` for each item whose key has not completed yet, such as the messages from
+        one poll of a queue, and stores the results. ``key`` returns an item's key. If the action
+        raises or the process dies, a later call runs that item again. The requests to the cluster
+        are batched.
 
         The action runs for one new item at a time, in order, and a failure does not stop the later
         items. Items with the same key run once. An item does not start if its lease was lost. With

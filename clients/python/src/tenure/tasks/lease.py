@@ -40,8 +40,8 @@ class AsyncLost(asyncio.Event):
         return self._value or self._lease.over() is not None
 
     def set(self) -> None:
-        """Sets the event, and wakes the tasks that wait for it. The client calls this method, from
-        any thread. It does not end the lease."""
+        """Internal: sets the event, and wakes the tasks that wait for it. The client calls this
+        method, from any thread. It does not end the lease."""
         self._value = True
         for waiting in list(self._waiting):
             with contextlib.suppress(RuntimeError):

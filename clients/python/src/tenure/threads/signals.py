@@ -25,7 +25,7 @@ class _Watched:
 
 
 class SignalSafe:
-    """The internal base class of the synchronous lease and lock context managers. It ends their
+    """Internal: the base class of the synchronous lease and lock context managers. It ends their
     lease even if a signal handler raises, as for Ctrl-C, just as the ``with`` block begins or ends.
     A subclass's ``__enter__`` must set ``_is_open`` before it acquires anything."""
 
