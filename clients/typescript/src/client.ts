@@ -56,14 +56,15 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Runs `fn` once per scope and key, and stores its return value, by default as JSON. Later calls
-   * get the stored value without running `fn`.
+   * Runs `fn` unless it has already succeeded for this scope and key, and stores its return value,
+   * by default as JSON for 24 h. Later calls get the stored value without running `fn`.
    *
    * While another caller runs `fn`, this call waits up to `waitMs` (by default not at all), and
    * then throws `AlreadyInProgress`. Heartbeats keep the lease alive while `fn` runs.
    *
    * If `fn` throws, nothing is stored, the error is rethrown, and a later call runs `fn` again: see
-   * {@link Lease.end}. If the value cannot be stored in time, this call throws {@link NotRecorded}
+   * {@link Lease.end}. If the process dies or loses its lease, a later call also runs `fn`, and
+   * sees `mayHaveRun`. If the value cannot be stored in time, this call throws {@link NotRecorded}
    * with the value, and the client keeps retrying in the background.
    *
    * `signal` cancels the call only until `fn` starts. It does not stop `fn`, or the storing of its
@@ -145,8 +146,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Runs `fn` once per key for a batch of items, such as the messages of a poll. `key` returns the
-   * key of an item. A duplicate gets the stored result.
+   * Runs `fn` for each item whose key has not completed yet, such as the messages of a poll. If
+   * `fn` throws or the process dies, a later call runs that item again. `key` returns the key of an
+   * item. A duplicate gets the stored result.
    *
    * By default `fn` runs for the new items sequentially, in order. An error fails only its own
    * item. The result has one outcome per item, and the number of leading items that a consumer may
@@ -163,9 +165,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Calls `fn` once with all the items whose keys have not run before, such as for a bulk insert.
-   * `fn` returns one result per item, in order, or nothing. If it throws, all its leases are
-   * abandoned, so a retry runs again and sees `mayHaveRun`.
+   * Calls `fn` once with all the items whose keys have not completed yet, such as for a bulk
+   * insert. `fn` returns one result per item, in order, or nothing. If it throws, all its leases
+   * are abandoned, so a retry runs again and sees `mayHaveRun`.
    */
   async onceTogether<Item, T = undefined>(
     scope: string,
@@ -222,8 +224,9 @@ export class Client implements AsyncDisposable {
    * Runs `fn` while holding a distributed lock, and returns its value. Callers wait in FIFO order.
    * With `limit`, it is a semaphore. It is not reentrant.
    *
-   * The lock is freed when `fn` returns or throws. If it is lost before, `lock.signal` is aborted,
-   * and this throws {@link LeaseLost} when `fn` returns.
+   * The lock is freed when `fn` returns or throws, except that in a manual scope an error leaves it
+   * for an operator. If the lock is lost while `fn` runs, `lock.signal` is aborted, and this throws
+   * {@link LeaseLost} when `fn` returns.
    */
   async lock<T>(
     scope: string,
@@ -241,16 +244,17 @@ export class Client implements AsyncDisposable {
 
   /**
    * Watches a lock: yields its current holder, or null if it is free, and then each change. It may
-   * skip a short-lived holder. It throws if the cluster is unreachable, so that the last value
-   * never silently goes stale.
+   * skip a short-lived holder, and on a semaphore it watches only slot 0. It throws if the cluster
+   * is unreachable, so that the last value never silently goes stale.
    */
   holders(scope: string, key: Key, options: CallOptions = {}): AsyncGenerator<Holder | null> {
     return this.#locks.holders(scope, key, options);
   }
 
   /**
-   * Sends a low-level acquire, which grants a lease or returns the stored result. Waits up to
-   * `waitMs` if another caller holds the lease. No heartbeats are sent: call `extend` yourself.
+   * Sends a low-level acquire, which grants a lease or returns the stored result. If another caller
+   * still holds the lease after `waitMs`, it returns `InProgress` and does not throw. No heartbeats
+   * are sent: call `extend` yourself.
    *
    * Every retry uses the same attempt ID, by default a new one. To get your own lease back, pass
    * the `attempt` of an {@link OutcomeUnknown}, or an ID that you stored before a crash.
@@ -270,7 +274,8 @@ export class Client implements AsyncDisposable {
 
   /**
    * Stores an action's result, and ends the lease that `token` holds. When this resolves, a
-   * majority of the nodes has the result on disk.
+   * majority of the nodes has the result on disk. Throws {@link LeaseLost} if `token` no longer
+   * holds the record.
    */
   async complete(
     scope: string,
@@ -288,7 +293,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Ends the lease that `token` holds by deleting its record, without a result. The next caller can
-   * acquire the key immediately.
+   * acquire the key immediately. Throws {@link LeaseLost} if `token` no longer holds the record.
    */
   async release(
     scope: string,
@@ -302,7 +307,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Ends a lease immediately but keeps its record, so that the next holder sees `mayHaveRun`. It
-   * needs cluster version 5.
+   * needs cluster version 5. Throws {@link LeaseLost} if `token` no longer holds the record.
    */
   async abandon(
     scope: string,
@@ -314,7 +319,10 @@ export class Client implements AsyncDisposable {
     return this.#end(operations.abandon, command, options);
   }
 
-  /** Extends the lease to at least `leaseMs` from now. This is the holder's heartbeat. */
+  /**
+   * Extends the lease to at least `leaseMs` from now. This is the holder's heartbeat. Throws
+   * {@link LeaseLost} if `token` no longer holds the record.
+   */
   async extend(
     scope: string,
     key: Key,
@@ -329,7 +337,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Reads a record without acquiring it. With `stale`, any node may respond from its local copy,
-   * which may be out of date.
+   * which may be out of date. A missing record is not an error: the result has the state "absent".
    */
   async get(
     scope: string,
@@ -347,7 +355,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Waits up to `waitMs` until a record is complete or absent, or its lease has expired. It does
-   * not acquire the record.
+   * not acquire the record. A timeout is not an error: the result has the outcome "timeout".
    */
   async wait(scope: string, key: Key, waitMs: number, options: CallOptions = {}): Promise<Waited> {
     return operations.wait(
@@ -367,7 +375,7 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Sends several commands in one request. The batch is not atomic: it returns a response or an
+   * Sends up to 128 commands in one request. The batch is not atomic: it returns a response or an
    * error for each command, in order.
    */
   async batch(

@@ -33,8 +33,11 @@ export interface FetchOptions<R = unknown> extends IdempotencyOptions<R> {
 }
 
 /**
- * Wraps a Fetch API handler so that it runs once per `Idempotency-Key`. Arguments after the request
- * are passed on to the handler.
+ * Wraps a Fetch API handler, so that its response is stored and replayed to requests with the same
+ * `Idempotency-Key`. A response that invites a retry, such as 5xx, 429, 408 or 401, is not stored,
+ * so the retry runs the handler again, as it does after a crash. By default only POST and PATCH are
+ * deduplicated, and they get 400 without a key and 403 without a principal. Arguments after the
+ * request are passed on to the handler.
  */
 export interface FetchIdempotency<R extends Request> {
   <Own extends R, Rest extends unknown[]>(
@@ -69,10 +72,14 @@ export function failResponse(request: Request, error?: unknown): void {
 }
 
 /**
- * Creates a wrapper for Fetch API handlers, which runs a handler once per `Idempotency-Key` and
- * replays its response to duplicates. `service` names your service, and becomes part of the
- * records' scopes. `principal` returns the ID of the authenticated user or tenant, each of which
- * has its own keys. It must not read the body.
+ * Creates a wrapper for Fetch API handlers that deduplicates requests by `Idempotency-Key`: it
+ * stores the handler's response, and replays it to duplicates. A response that invites a retry,
+ * such as 5xx, 429, 408 or 401, is not stored, so the retry runs the handler again, as it does
+ * after a crash. By default only POST and PATCH are deduplicated, and they get 400 without a key
+ * and 403 without a principal.
+ *
+ * `service` names your service, and becomes part of the records' scopes. `principal` returns the ID
+ * of the authenticated user or tenant, each of which has its own keys. It must not read the body.
  */
 export function idempotency<R extends Request = Request>(
   client: Client,

@@ -63,10 +63,15 @@ export function failResponse(context: HonoContext, error?: unknown): void {
 }
 
 /**
- * Creates a Hono middleware that runs a handler once per `Idempotency-Key`, and replays its
- * response to duplicates. `service` names your service, and becomes part of the records' scopes.
- * `principal` returns the ID of the authenticated user or tenant, each of which has its own keys.
- * Never take that ID from an unverified header.
+ * Creates a Hono middleware that deduplicates requests by `Idempotency-Key`: it stores the
+ * handler's response, and replays it to duplicates. A response that invites a retry, such as 5xx,
+ * 429, 408 or 401, is not stored, so the retry runs the handler again, as it does after a crash. By
+ * default only POST and PATCH are deduplicated, and they get 400 without a key and 403 without a
+ * principal.
+ *
+ * `service` names your service, and becomes part of the records' scopes. `principal` returns the ID
+ * of the authenticated user or tenant, each of which has its own keys. Never take that ID from an
+ * unverified header.
  */
 export function idempotency<C extends HonoContext>(
   client: Client,

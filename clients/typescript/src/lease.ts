@@ -135,7 +135,8 @@ export class Lease implements AsyncDisposable {
    * you repeat it. If that check throws, the next holder also sees `mayHaveRun`.
    *
    * This is true after a takeover from another holder, and when the same attempt ID resumed its
-   * lease after a crash or a lost response.
+   * lease after a crash or a lost response. It is false if the earlier attempt's record was
+   * released or has outlived its TTL.
    */
   get mayHaveRun(): boolean {
     return this.tookOver !== null || this.acquired.resumed;

@@ -34,7 +34,7 @@ export interface LockOptions {
   readonly timeoutMs?: number | undefined;
   /**
    * The maximum number of concurrent holders, from 1 (the default) to 256. Above 1, the lock is a
-   * semaphore.
+   * semaphore. The limit is not stored, so pass the same value in every call.
    */
   readonly limit?: number | undefined;
   /**

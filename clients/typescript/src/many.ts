@@ -44,8 +44,8 @@ export interface ManyOptions<Item, T> extends Omit<
   "attempt" | "fingerprint" | "returnEarly"
 > {
   /**
-   * Returns a hash of an item. An item is refused if its key was already used with a different
-   * hash.
+   * Returns a hash of an item, as 16 to 128 hex digits. An item fails if its key was completed with
+   * a different hash.
    */
   readonly fingerprint?: ((item: Item) => string | Promise<string>) | undefined;
   /**

@@ -42,8 +42,9 @@ export interface AcquireOptions extends CallOptions {
    */
   readonly waitMs?: number | undefined;
   /**
-   * A hash of the request: see `portableFingerprint`. A call that reuses the key with a different
-   * hash is refused.
+   * A hash of the request, as 16 to 128 hex digits: see `portableFingerprint`. The call throws
+   * `FingerprintMismatch` if the key was completed with a different hash. A takeover does not
+   * compare the hashes.
    */
   readonly fingerprint?: string | undefined;
   /**

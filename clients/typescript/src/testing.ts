@@ -29,11 +29,14 @@ import type { ClientOptions } from "./settings.js";
 export { checkAdapter } from "./receipts/contract.js";
 
 export interface TestClusterOptions {
-  /** The number of nodes: 1 by default. Crashing, isolating or pausing the leader needs 3. */
+  /** The number of nodes: 1 by default. Leader faults need at least 3. */
   readonly nodes?: number;
   /** Freezes the cluster's clock, so that only {@link TestCluster.advance} moves it. */
   readonly manualTime?: boolean;
-  /** The path of the `tenure` executable. */
+  /**
+   * The path of the `tenure` executable. The default is TENURE_BIN, or `tenure` on the PATH or in
+   * the installed server package.
+   */
   readonly binary?: string;
   /**
    * The HTTP addresses of a `tenure dev --test` to use instead of starting one. That cluster keeps
@@ -77,8 +80,9 @@ export type Fault =
   | { readonly repeat_after_ms: number };
 
 /**
- * Starts a local cluster for a test. Call its `stop` at the end of the test, or declare it with
- * `await using`.
+ * Starts an in-memory cluster for a test, and resolves when it is ready. It launches `tenure dev
+ * --test` as a child process, from the option `binary`, TENURE_BIN, the PATH or the installed
+ * server package. Call its `stop` at the end of the test, or declare it with `await using`.
  */
 export async function startTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   const cluster = await (options.running?.length ? join(options.running) : start(options));
@@ -178,7 +182,7 @@ export class TestCluster implements AsyncDisposable {
   /**
    * Moves the cluster's clock forward by `ms`, and returns the new cluster time in milliseconds.
    * Leases and records expire accordingly. Requests that were waiting for that time have their
-   * responses when this resolves.
+   * responses when this resolves. The clients' clocks do not move.
    */
   async advance(ms: number): Promise<number> {
     const advanced = (await this.call("POST", "clock", { advance_ms: ms })) as {
@@ -218,16 +222,18 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /**
-   * Simulates a power failure of the leader, and returns its node ID. The node restarts after
-   * `backAfterMs`, and loses its unsynced writes.
+   * Simulates a power failure of the leader, and returns its node ID without waiting for a new
+   * leader or the recovery. The node restarts after `backAfterMs` (at most 10 min), and loses its
+   * unsynced writes. Rejects unless the cluster has at least 3 nodes.
    */
   async crashLeader(backAfterMs = 1000): Promise<number> {
     return this.leader("crash", backAfterMs);
   }
 
   /**
-   * Crashes, isolates or pauses the current leader for `forMs`, or transfers its leadership.
-   * Returns that node's ID.
+   * Crashes, isolates or pauses the current leader for `forMs` (at most 10 min), or transfers its
+   * leadership. Returns that node's ID without waiting for a new leader or the recovery. Rejects
+   * unless the cluster has at least 3 nodes.
    */
   async leader(fault: "crash" | "isolate" | "pause" | "transfer", forMs = 1000): Promise<number> {
     const body = { do: fault, for_ms: forMs };
