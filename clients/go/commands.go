@@ -80,26 +80,30 @@ func (c *Client) Acquire(ctx context.Context, scope, key string, opts ...Option)
 }
 
 // Extend sends one heartbeat, which makes the lease last at least the given duration from now. It
-// returns the new expiry time.
+// returns the new expiry time. If the token no longer holds the record, the error matches
+// [ErrLeaseLost].
 func (c *Client) Extend(ctx context.Context, scope, key string, token uint64, lease time.Duration, opts ...Option) (ClusterTime, error) {
 	return c.byHolder(ctx, wire.OpExtend, one(scope, key), token, append(slices.Clip(opts), WithLease(lease)))
 }
 
 // Complete stores an action's result, which may be nil, and ends the lease that token holds. When
-// it returns nil, a majority of the nodes has the result on disk.
+// it returns nil, a majority of the nodes has the result on disk. If the token no longer holds the
+// record, the error matches [ErrLeaseLost].
 func (c *Client) Complete(ctx context.Context, scope, key string, token uint64, result *Payload, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpComplete, withPayload(one(scope, key), result), token, opts)
 	return err
 }
 
 // Release ends the lease that token holds by deleting its record. The next caller runs the action
-// as a first attempt, and does not see MayHaveRun.
+// as a first attempt, and does not see MayHaveRun. If the token no longer holds the record, the
+// error matches [ErrLeaseLost].
 func (c *Client) Release(ctx context.Context, scope, key string, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpRelease, one(scope, key), token, opts)
 	return err
 }
 
 // Abandon ends a lease immediately but keeps its record, so that the next holder sees MayHaveRun.
+// If the token no longer holds the record, the error matches [ErrLeaseLost].
 func (c *Client) Abandon(ctx context.Context, scope, key string, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, one(scope, key), token, opts)
 	return err
@@ -111,26 +115,29 @@ func (c *Client) AcquireAll(ctx context.Context, names []Name, opts ...Option) (
 	return c.acquireAlone(ctx, several(names), opts)
 }
 
-// ExtendAll makes the leases of several records last at least this long from now, and returns the earliest
-// end.
+// ExtendAll makes the leases of several records last at least this long from now, and returns the
+// earliest end. If the token no longer holds one of them, the error matches [ErrLeaseLost].
 func (c *Client) ExtendAll(ctx context.Context, names []Name, token uint64, lease time.Duration, opts ...Option) (ClusterTime, error) {
 	return c.byHolder(ctx, wire.OpExtend, several(names), token, append(slices.Clip(opts), WithLease(lease)))
 }
 
-// CompleteAll stores one result in each of the records that the token holds.
+// CompleteAll stores one result in each of the records that the token holds. If the token no longer
+// holds one of them, the error matches [ErrLeaseLost].
 func (c *Client) CompleteAll(ctx context.Context, names []Name, token uint64, result *Payload, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpComplete, withPayload(several(names), result), token, opts)
 	return err
 }
 
-// ReleaseAll deletes the records that the token holds, so that their next callers run as first attempts.
+// ReleaseAll deletes the records that the token holds, so that their next callers run as first
+// attempts. If the token no longer holds one of them, the error matches [ErrLeaseLost].
 func (c *Client) ReleaseAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpRelease, several(names), token, opts)
 	return err
 }
 
 // AbandonAll ends the leases of several records immediately but keeps the records, so that their
-// next holders see MayHaveRun.
+// next holders see MayHaveRun. If the token no longer holds one of them, the error matches
+// [ErrLeaseLost].
 func (c *Client) AbandonAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, several(names), token, opts)
 	return err
@@ -176,7 +183,8 @@ type Waited struct {
 }
 
 // Wait waits up to d until a record is complete or absent, or its lease has expired. It does not
-// acquire the record.
+// acquire the record. If the record is still held after d, the error is nil and the Outcome is
+// "timeout".
 func (c *Client) Wait(ctx context.Context, scope, key string, d time.Duration, opts ...Option) (Waited, error) {
 	o, err := c.options(append(slices.Clip(opts), WithWait(d)))
 	if err != nil {

@@ -1,6 +1,7 @@
-// Package tenure makes an action happen once. The first caller runs it and records its result in a
-// Tenure cluster. Later calls, in any process and language, get that result. A call that arrives
-// while the action is running fails with [ErrInProgress], unless it waits.
+// Package tenure deduplicates actions by key. The first caller runs the action and records its
+// result in a Tenure cluster. Later calls, in any process and language, get that result. A call
+// that arrives while the action is running fails with [ErrInProgress], unless it waits. If the
+// action fails or its process dies, a later call runs it again.
 //
 // Make one [Client] and share it. Then, from the most convenient to the most basic:
 //

@@ -178,8 +178,9 @@ func (l *Lease) Token() uint64 { return l.grant.Token }
 // that it took over from.
 func (l *Lease) Grant() Grant { return *l.grant }
 
-// MayHaveRun reports whether an earlier attempt may have had the action's effect, for example before a
-// crash. If so, check for that effect before you repeat it.
+// MayHaveRun reports whether an earlier attempt may have had the action's effect, for example
+// before a crash. If so, check for that effect before you repeat it. It is false if the earlier
+// attempt's record was released or has outlived its TTL.
 func (l *Lease) MayHaveRun() bool { return l.grant.MayHaveRun() }
 
 // Context returns a child of the context that acquired the lease. It is cancelled when the lease is

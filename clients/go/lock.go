@@ -90,7 +90,8 @@ type Holder struct {
 }
 
 // Holders watches a lock: it yields the current holder, or nil if the lock is free, and then each
-// change. It may skip a short-lived holder. It needs cluster version 8.
+// change. It may skip a short-lived holder, and on a semaphore it watches only slot 0. It needs
+// cluster version 8.
 //
 // The sequence ends with an error when ctx ends, when the client is closed, or at most 10 s plus
 // [Config.Timeout] after the cluster becomes unreachable. So its last value never silently goes

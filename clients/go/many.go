@@ -54,9 +54,10 @@ func (all Outcomes[T]) Committable() int {
 	return len(all)
 }
 
-// OnceMany runs an action once per key for a batch of items, such as the messages of a poll. By
-// default it runs the action for the new items sequentially, in order. Duplicates get their stored
-// result. It always returns one outcome per item, and the error of the first item that is not done.
+// OnceMany runs an action for each item whose key has not completed yet, such as the messages of a
+// poll. If the action fails or the process dies, a later call runs that item again. By default it
+// runs the action for the new items sequentially, in order. Duplicates get their stored result. It
+// always returns one outcome per item, and the error of the first item that is not done.
 //
 // A failure does not stop the later items: if order matters, cancel ctx in the action that fails.
 // An item fails without running if its lease is lost, or ctx has ended, before its turn.
@@ -141,10 +142,10 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 	return m.conclude()
 }
 
-// OnceTogether calls one action, such as a bulk insert, with all the items whose keys have not run
-// before. The action returns one result per item, or nil. Its context is cancelled when any of the
-// leases is lost. If the action fails, all the leases are abandoned, so a retry runs again and sees
-// MayHaveRun. OnceTogether never waits for another holder.
+// OnceTogether calls one action, such as a bulk insert, with all the items whose keys have not
+// completed yet. The action returns one result per item, or nil. Its context is cancelled when any
+// of the leases is lost. If the action fails, all the leases are abandoned, so a retry runs again
+// and sees MayHaveRun. OnceTogether never waits for another holder.
 func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, []Item, []*Lease) ([]T, error), opts ...Option) (Outcomes[T], error) {
 	// Two callers that each hold a part of the items would wait for each other.
 	m := plan[T](c, scope, items, key, append(slices.Clip(opts), WithWait(0)))

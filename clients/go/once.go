@@ -22,7 +22,8 @@ type Result[T any] struct {
 //
 // The action runs on the caller's goroutine. Its context is [Lease.Context], which is cancelled
 // when the lease is lost. If it returns an error or panics, nothing is stored, and a later call
-// runs it again: see [Lease.End].
+// runs it again: see [Lease.End]. If the process dies or loses its lease, a later call also runs
+// the action, and sees [Lease.MayHaveRun].
 //
 // If the action succeeds, its result is stored even if ctx has ended meanwhile. If the result
 // cannot be stored in time, Once returns the value and a [NotRecordedError].

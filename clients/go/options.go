@@ -50,8 +50,9 @@ func WithWait(d time.Duration) Option { return func(o *options) { o.wait = d } }
 // [Config.Timeout]. Time spent waiting for another holder does not count.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
-// WithFingerprint sets a hash of the request, such as a [PortableFingerprint]. A call that reuses
-// the key with a different hash fails with [ErrFingerprintMismatch].
+// WithFingerprint sets a hash of the request, as 16 to 128 hex digits, such as a
+// [PortableFingerprint]. The call fails with [ErrFingerprintMismatch] if the key was completed with
+// a different hash. A takeover does not compare the hashes.
 func WithFingerprint(hash string) Option { return func(o *options) { o.fingerprint = &hash } }
 
 // WithAttempt sets the attempt ID. Store it before the call, and pass it again after a crash to get
@@ -70,7 +71,7 @@ func WithoutResume() Option { return func(o *options) { o.isUnresumable = true }
 func WithMaxHold(d time.Duration) Option { return func(o *options) { o.maxHold = d } }
 
 // WithLimit makes a [Client.Lock] a semaphore with up to n concurrent holders. The default is 1,
-// and the maximum is 256.
+// and the maximum is 256. The limit is not stored, so pass the same value in every call.
 func WithLimit(n int) Option { return func(o *options) { o.limit = n } }
 
 // WithHolder sets the holder's display name for this call, instead of [Config.Holder].
@@ -111,7 +112,7 @@ func WithStaleRead() Option { return func(o *options) { o.stale = true } }
 func WithConcurrency(n int) Option { return func(o *options) { o.concurrency = n } }
 
 // WithFingerprints sets a function that returns the hash of the item at each index, for [OnceMany]
-// and [OnceTogether]. An item is refused if its key was already used with a different hash.
+// and [OnceTogether]. An item fails if its key was completed with a different hash.
 func WithFingerprints(of func(index int) (string, error)) Option {
 	return func(o *options) { o.fingerprintOf = of }
 }

@@ -1,6 +1,8 @@
-// Package idempotency is a net/http middleware for the header field Idempotency-Key. It runs the
-// handler for the first request with a key, and gives its response to all others, on any instance of
-// the service and in any language.
+// Package idempotency is a net/http middleware for the header Idempotency-Key. It stores the
+// handler's response, and replays it to later requests with the same key, on any instance of the
+// service and in any language. A response that invites a retry, such as 5xx, 429, 408 or 401, is
+// not stored, so the retry runs the handler again, as it does after a crash. By default only POST
+// and PATCH are deduplicated, and they get 400 without a key and 403 without a principal.
 //
 // A response is held back until it is recorded, so the middleware is not for event streams.
 package idempotency
@@ -123,8 +125,11 @@ type Response struct {
 	Body   []byte
 }
 
-// A Middleware runs an HTTP handler once per Idempotency-Key, and replays its response to
-// duplicates. Create one per service. It may wrap any number of handlers.
+// A Middleware deduplicates HTTP requests by Idempotency-Key: it stores the handler's response, and
+// replays it to duplicates. A response that invites a retry, such as 5xx, 429, 408 or 401, is not
+// stored, so the retry runs the handler again, as it does after a crash. By default only POST and
+// PATCH are deduplicated, and they get 400 without a key and 403 without a principal. Create one
+// Middleware per service. It may wrap any number of handlers.
 type Middleware struct {
 	client     *tenure.Client
 	service    string
@@ -218,8 +223,10 @@ func LeaseFrom(ctx context.Context) *tenure.Lease {
 	return lease
 }
 
-// Wrap returns a handler that calls next once per Idempotency-Key, and replays its response to
-// duplicates.
+// Wrap returns a handler that calls next, stores its response, and replays that to requests with
+// the same Idempotency-Key. A response that invites a retry, such as 5xx, 429, 408 or 401, is not
+// stored, so the retry calls next again, as it does after a crash. By default only POST and PATCH
+// are deduplicated, and they get 400 without a key and 403 without a principal.
 //
 // The context of a deduplicated request is not cancelled when its client disconnects, because the
 // response is stored for the retry. It is cancelled when the lease is lost. It keeps its deadline,

@@ -29,7 +29,9 @@ func PrincipalFromKey(key string) func(*http.Request) string {
 	return Principal(func(c echo.Context) string { return userid.Principal(key, c.Get(key)) })
 }
 
-// Middleware adapts an idempotency middleware to echo.
+// Middleware adapts an idempotency middleware to echo. By default a 5xx or another response that
+// invites a retry is not stored, so the retry runs the handler again. [idempotency.Middleware] says
+// which requests are deduplicated.
 //
 // If a handler returns an [echo.HTTPError] with a 4xx status, the adapter renders it, and stores it
 // like any other response. Any other error is not stored, and echo renders it later. Outer

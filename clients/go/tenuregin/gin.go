@@ -38,7 +38,9 @@ func PrincipalFromKey(key string) func(*http.Request) string {
 	})
 }
 
-// Middleware adapts an idempotency middleware to gin.
+// Middleware adapts an idempotency middleware to gin. By default a 5xx or another response that
+// invites a retry is not stored, so the retry runs the handler again. [idempotency.Middleware] says
+// which requests are deduplicated.
 //
 // If a handler adds to [gin.Context.Errors] and writes no body, or aborts without a status, nothing
 // is stored: outer middleware may still render the error.

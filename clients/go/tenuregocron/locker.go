@@ -79,8 +79,8 @@ func (o *options) skip(ctx context.Context, key string, err error) error {
 	return err
 }
 
-// A Locker is a [gocron.Locker] that runs each scheduled job on only one instance. A job's name is
-// its key, so name each job with [gocron.WithName].
+// A Locker is a [gocron.Locker] that gives each scheduled run of a job to one instance. The other
+// instances skip that run. A job's name is its key, so name each job with [gocron.WithName].
 type Locker struct {
 	client   *tenure.Client
 	scope    string
@@ -93,7 +93,7 @@ type Locker struct {
 }
 
 // NewLocker returns a locker under which two runs of a job never overlap, and start at least gap
-// apart, unless the instance of the first run has died.
+// apart, unless the instance of the first run has died or lost its lease.
 //
 // Instances reach the same tick at slightly different times, and a short job can finish before the
 // last instance tries to run it. So make gap longer than the clock skew between instances, and

@@ -48,7 +48,7 @@ func Nodes(n int) Option { return func(o *options) { o.nodes = n } }
 // ManualClock freezes the cluster's clock, so that only [Cluster.Advance] moves it.
 func ManualClock() Option { return func(o *options) { o.manualClock = true } }
 
-// Binary sets the path of the tenure executable.
+// Binary sets the path of the tenure executable. The default is TENURE_BIN, or tenure on the PATH.
 func Binary(path string) Option { return func(o *options) { o.binary = path } }
 
 // Running uses the `tenure dev --test` at these HTTP addresses instead of starting one. That cluster
@@ -57,7 +57,9 @@ func Running(endpoints ...string) Option {
 	return func(o *options) { o.running = strings.Join(endpoints, ",") }
 }
 
-// Start starts a cluster on free ports of the loopback interface.
+// Start starts an in-memory cluster on free loopback ports, and returns when it is ready. It
+// launches `tenure dev --test` as a child process, from [Binary], TENURE_BIN or the PATH, and fails
+// the test if it cannot. The cluster stops when the test ends.
 func Start(t testing.TB, opts ...Option) *Cluster {
 	t.Helper()
 	o := options{nodes: 1}
@@ -91,7 +93,7 @@ func (c *Cluster) start(o options) {
 	}
 }
 
-// Client returns a new client of the cluster.
+// Client returns a new client of the cluster. The client is closed when the test ends.
 func (c *Cluster) Client() *tenure.Client {
 	c.t.Helper()
 	return c.ClientWith(tenure.Config{})
@@ -117,7 +119,8 @@ func (c *Cluster) ClientWith(config tenure.Config) *tenure.Client {
 }
 
 // Advance moves the cluster's clock forward by d. Leases and records expire accordingly. Requests
-// that were waiting for that time have their responses before Advance returns.
+// that were waiting for that time have their responses before Advance returns. The clients' clocks
+// do not move.
 func (c *Cluster) Advance(d time.Duration) {
 	c.t.Helper()
 	c.call("POST", "test/clock", object{"advance_ms": d.Milliseconds()}, nil)
@@ -203,13 +206,18 @@ func (c *Cluster) Heal() {
 }
 
 // CrashLeader simulates a power failure of the leader. The node restarts after d, and loses its
-// unsynced writes.
+// unsynced writes. CrashLeader returns without waiting for a new leader or the recovery, and fails
+// the test if d exceeds 10 min or the cluster has fewer than 3 [Nodes].
 func (c *Cluster) CrashLeader(d time.Duration) { c.t.Helper(); c.leader("crash", d) }
 
-// IsolateLeader cuts the leader off from the other nodes for d.
+// IsolateLeader cuts the leader off from the other nodes for d. IsolateLeader returns without
+// waiting for a new leader or the recovery, and fails the test if d exceeds 10 min or the cluster
+// has fewer than 3 [Nodes].
 func (c *Cluster) IsolateLeader(d time.Duration) { c.t.Helper(); c.leader("isolate", d) }
 
-// PauseLeader freezes the leader for d, like a suspended process.
+// PauseLeader freezes the leader for d, like a suspended process. PauseLeader returns without
+// waiting for a new leader or the recovery, and fails the test if d exceeds 10 min or the cluster
+// has fewer than 3 [Nodes].
 func (c *Cluster) PauseLeader(d time.Duration) { c.t.Helper(); c.leader("pause", d) }
 
 func (c *Cluster) leader(do string, d time.Duration) {
