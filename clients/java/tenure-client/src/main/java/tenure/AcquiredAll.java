@@ -7,7 +7,8 @@ import java.util.Optional;
  * The response to a successful {@code acquireAll}: the caller holds the leases of all the keys.
  *
  * @param token the one fencing token of all the leases
- * @param leaseUntilMs when the leases expire, in Unix milliseconds on the cluster's clock
+ * @param leaseUntilMs when the leases expire, in milliseconds on the cluster's clock, which can lag
+ *     behind Unix time
  * @param resumed whether this attempt ID already held the leases, as after a retried request
  * @param tookOver for each key, in the order given, the previous holder whose lease expired or was
  *     abandoned

@@ -35,8 +35,8 @@ public final class AsyncTenure {
    * Runs an asynchronous action unless it has already completed for the key {@code name}, and
    * stores the value of its {@code CompletionStage} with {@code codec}. Later calls with that key
    * get the stored value. While another call is running the action, the future fails with {@link
-   * InProgressException}, unless {@link Options#waitUpTo} is set. If the action fails, nothing is
-   * stored, and the next call runs it again.
+   * InProgressException}, unless {@link Options#waitUpTo} is set. If the action fails or its
+   * process dies, nothing is stored, and a later call runs it again.
    */
   public <T> CompletableFuture<Outcome<T>> once(
       Name name,
@@ -78,7 +78,7 @@ public final class AsyncTenure {
    * Runs an asynchronous action unless it has already completed for the key {@code name}, and
    * stores the value of its {@code CompletionStage} as JSON for 24 hours. Later calls with that key
    * get the stored value. While another call is running the action, the future fails with {@link
-   * InProgressException}.
+   * InProgressException}. If the action fails or its process dies, a later call runs it again.
    */
   public <T> CompletableFuture<Outcome<T>> once(
       Name name, Class<T> type, Action<? extends CompletionStage<T>, Exception> action) {
@@ -172,7 +172,8 @@ public final class AsyncTenure {
   /**
    * Watches who holds the lock {@code name}, as for leader election. The listener receives the
    * current holder, or empty if the lock is free, and then each change, one call at a time. The
-   * future never succeeds: cancel it to stop watching. It fails if the cluster is unreachable.
+   * future never succeeds: cancel it to stop watching. It fails if the cluster is unreachable. On a
+   * semaphore, only slot 0 is watched.
    */
   public CompletableFuture<Void> holders(Name name, Consumer<Optional<LockHolder>> listener) {
     return new HolderWatch(cluster, name).forEach(requireNonNull(listener, "listener"));
@@ -231,7 +232,8 @@ public final class AsyncTenure {
    * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
    * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
    * token} is the fencing token from {@code acquire}. The future fails with {@link
-   * LeaseLostException} if another caller has taken over.
+   * LeaseLostException} if another caller has taken over. Under the manual takeover policy, an
+   * operator must resolve the record first.
    */
   public CompletableFuture<Void> abandon(Name name, long token, Options options) {
     return send(
@@ -295,7 +297,8 @@ public final class AsyncTenure {
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
    * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}.
+   * from {@code acquireAll}. Under the manual takeover policy, an operator must resolve the record
+   * first.
    */
   public CompletableFuture<Void> abandonAll(List<Name> names, long token, Options options) {
     return send(
@@ -306,7 +309,7 @@ public final class AsyncTenure {
   /**
    * Waits up to {@code atMost} for the current holder of the key {@code name} to finish, without
    * acquiring the key. The outcome says whether the key has completed, has no record, has an
-   * expired lease, or is still held.
+   * expired lease, or is still held. A timeout is not an error: it gives {@link Waited.StillHeld}.
    */
   public CompletableFuture<Waited> await(Name name, Duration atMost) {
     return send(

@@ -5,7 +5,7 @@ package tenure;
  *
  * @param index the index in the Raft log
  * @param term the Raft term
- * @param nowMs the cluster's clock, in Unix milliseconds
+ * @param nowMs the cluster's clock, in milliseconds, which can lag behind Unix time
  * @param via how the request was served: {@code leader} by the leader, {@code forwarded} through
  *     another node to the leader, or {@code local} from the contacted node's own copy. Empty if the
  *     node does not say.

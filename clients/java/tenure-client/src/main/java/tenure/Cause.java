@@ -25,8 +25,9 @@ public enum Cause {
   NOT_BEGUN,
   /**
    * The action threw an ordinary exception, or its lease was closed without a result. By default
-   * the record is deleted, so that the next caller runs the action again. {@link Options#onError}
-   * changes that.
+   * the record is deleted, so that the next caller runs the action again. If an earlier attempt may
+   * have run, or under the manual takeover policy, the lease is abandoned instead. {@link
+   * Options#onError} changes these defaults.
    */
   FAILED,
   /**

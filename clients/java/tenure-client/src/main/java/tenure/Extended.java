@@ -4,7 +4,8 @@ package tenure;
  * The response to a successful lease renewal. A renewal never shortens a lease.
  *
  * @param token the lease's fencing token, which is unchanged
- * @param leaseUntilMs when the lease now expires, in Unix milliseconds on the cluster's clock
+ * @param leaseUntilMs when the lease now expires, in milliseconds on the cluster's clock, which can
+ *     lag behind Unix time
  * @param at the log position and time of the response
  */
 public record Extended(long token, long leaseUntilMs, At at) {}

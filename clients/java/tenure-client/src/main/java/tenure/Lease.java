@@ -111,7 +111,8 @@ public final class Lease implements Leased, AutoCloseable {
    * check for the side effect, such as a charge, before you repeat it.
    *
    * <p>The value is true after a takeover from a holder that did not finish, if this attempt ID
-   * held the lease before, and in a fallback without the cluster.
+   * held the lease before, and in a fallback without the cluster. It is false if the earlier
+   * attempt's record was released or has outlived its TTL.
    */
   public boolean mayHaveRun() {
     return isFallback() || holding.grant.mayHaveRun();
@@ -155,9 +156,9 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
    * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}. An exception from
-   * {@code body} rolls back. The result is serialized with {@code codec}. The lease itself is
-   * completed as usual, when the action returns.
+   * already exists, returns the stored result without running {@code body}, until a sweep deletes
+   * the row. An exception from {@code body} rolls back. The result is serialized with {@code
+   * codec}. The lease itself is completed as usual, when the action returns.
    *
    * <p>With the Spring Boot starter, the body joins the thread's open transaction on {@code
    * database}, and the lease is completed only after that commits.
@@ -176,8 +177,8 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
    * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}. An exception from
-   * {@code body} rolls back. The result is stored as JSON.
+   * already exists, returns the stored result without running {@code body}, until a sweep deletes
+   * the row. An exception from {@code body} rolls back. The result is stored as JSON.
    */
   public <T, X extends Throwable> T transaction(
       DataSource database, Class<T> type, TransactionBody<T, X> body) throws SQLException, X {
@@ -187,8 +188,9 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
    * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}. An exception from
-   * {@code body} rolls back. The connection must be in auto-commit mode, and stays open.
+   * already exists, returns the stored result without running {@code body}, until a sweep deletes
+   * the row. An exception from {@code body} rolls back. The connection must be in auto-commit mode,
+   * and stays open.
    */
   public <T, X extends Throwable> T transaction(
       Connection connection, Codec<T> codec, ReceiptOptions receipt, TransactionBody<T, X> body)
@@ -199,9 +201,9 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
    * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}. An exception from
-   * {@code body} rolls back. The result is stored as JSON. The connection must be in auto-commit
-   * mode, and stays open.
+   * already exists, returns the stored result without running {@code body}, until a sweep deletes
+   * the row. An exception from {@code body} rolls back. The result is stored as JSON. The
+   * connection must be in auto-commit mode, and stays open.
    */
   public <T, X extends Throwable> T transaction(
       Connection connection, Class<T> type, TransactionBody<T, X> body) throws SQLException, X {
@@ -211,9 +213,9 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
    * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}. An exception from
-   * {@code body} rolls back. The adapter's database library runs the transaction, and {@code body}
-   * receives its transaction object.
+   * already exists, returns the stored result without running {@code body}, until a sweep deletes
+   * the row. An exception from {@code body} rolls back. The adapter's database library runs the
+   * transaction, and {@code body} receives its transaction object.
    */
   public <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database,
@@ -227,9 +229,9 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
    * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}. An exception from
-   * {@code body} rolls back. The result is stored as JSON. The adapter's database library runs the
-   * transaction, and {@code body} receives its transaction object.
+   * already exists, returns the stored result without running {@code body}, until a sweep deletes
+   * the row. An exception from {@code body} rolls back. The result is stored as JSON. The adapter's
+   * database library runs the transaction, and {@code body} receives its transaction object.
    */
   public <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database, Class<T> type, ReceiptAdapter.Body<Tx, T, X> body)

@@ -35,8 +35,8 @@ public final class LockOptions {
   }
 
   /**
-   * Sets how long to wait for the lock. By default there is no limit, and zero tries once without
-   * waiting. If the lock is still held after this time, the call throws {@link
+   * Returns a copy that sets how long to wait for the lock. By default there is no limit, and zero
+   * tries once without waiting. If the lock is still held after this time, the call throws {@link
    * InProgressException}.
    */
   public LockOptions timeout(Duration timeout) {
@@ -44,8 +44,9 @@ public final class LockOptions {
   }
 
   /**
-   * Sets how many callers may hold the lock at the same time, from 1 to 256. The default of 1 is a
-   * mutex, and a larger limit makes a semaphore.
+   * Returns a copy that sets how many callers may hold the lock at the same time, from 1 to 256.
+   * The default of 1 is a mutex, and a larger limit makes a semaphore. The limit is not stored, so
+   * pass the same value in every call.
    */
   public LockOptions limit(int limit) {
     if (limit < 1 || limit > MAX_LIMIT) {
@@ -55,8 +56,8 @@ public final class LockOptions {
   }
 
   /**
-   * Sets the display name under which {@link Tenure#holders} reports this holder to others, such as
-   * its address. The default is the client's holder name.
+   * Returns a copy that sets the display name under which {@link Tenure#holders} reports this
+   * holder to others, such as its address. The default is the client's holder name.
    */
   public LockOptions holder(String holder) {
     return new LockOptions(
@@ -64,18 +65,18 @@ public final class LockOptions {
   }
 
   /**
-   * Sets the lock's lease: how long the lock stays held without a renewal, and so how long others
-   * wait after the holder crashes. The client renews the lease while the block runs. The default is
-   * 30 seconds.
+   * Returns a copy that sets the lock's lease: how long the lock stays held without a renewal, and
+   * so how long others wait after the holder crashes. The client renews the lease while the block
+   * runs. The default is 30 seconds.
    */
   public LockOptions lease(Duration lease) {
     return new LockOptions(options.lease(lease), timeout, limit, holder);
   }
 
   /**
-   * Sets the maximum time that the block may hold the lock. After that time, renewals stop, the
-   * lock counts as lost, and a blocking block's thread is interrupted. By default there is no
-   * limit.
+   * Returns a copy that sets the maximum time that the block may hold the lock. After that time,
+   * renewals stop, the lock counts as lost, and a blocking block's thread is interrupted. By
+   * default there is no limit.
    */
   public LockOptions maxHold(Duration maxHold) {
     return new LockOptions(options.maxHold(maxHold), timeout, limit, holder);

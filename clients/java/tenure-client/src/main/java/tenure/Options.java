@@ -48,25 +48,27 @@ public final class Options {
   }
 
   /**
-   * Sets the lease length: how long the key stays held without a renewal, and so how long other
-   * callers wait after its holder crashes. An action may run longer, because {@code once} renews
-   * the lease. The default is 30 seconds, and the maximum is a day.
+   * Returns a copy that sets the lease length: how long the key stays held without a renewal, and
+   * so how long other callers wait after its holder crashes. An action may run longer, because
+   * {@code once} renews the lease. The default is 30 seconds, and the maximum is a day.
    */
   public Options lease(Duration lease) {
     return with(copy -> copy.lease = Time.checked("lease", lease));
   }
 
   /**
-   * Sets the time to live of the key's record, counted from the acquire and again from the
-   * completion. A duplicate that arrives later runs the action again. The default is 24 hours.
+   * Returns a copy that sets the time to live of the key's record, counted from the acquire and
+   * again from the completion. A duplicate that arrives later runs the action again. The default is
+   * 24 hours.
    */
   public Options ttl(Duration ttl) {
     return with(copy -> copy.ttl = Time.checked("ttl", ttl));
   }
 
   /**
-   * Sets how long a duplicate call waits for the key's current holder to finish, before it reports
-   * that the key is in progress. The default is not to wait, and the maximum is a day.
+   * Returns a copy that sets how long a duplicate call waits for the key's current holder to
+   * finish, before it reports that the key is in progress. The default is not to wait, and the
+   * maximum is a day.
    */
   public Options waitUpTo(Duration wait) {
     if (Time.checked("wait", wait).compareTo(Defaults.WAIT_MAX) > 0) {
@@ -77,71 +79,72 @@ public final class Options {
   }
 
   /**
-   * Sets the time limit for each request to the cluster, including its retries. The limit covers
-   * neither the action nor the wait for another holder. The default is the client's timeout,
-   * normally 10 seconds.
+   * Returns a copy that sets the time limit for each request to the cluster, including its retries.
+   * The limit covers neither the action nor the wait for another holder. The default is the
+   * client's timeout, normally 10 seconds.
    */
   public Options timeout(Duration timeout) {
     return with(copy -> copy.timeout = Time.checked("timeout", timeout));
   }
 
   /**
-   * Sets a hash of the request, as 16 to 128 hex digits from {@link Fingerprints}, or null for
-   * none, which is the default. If the key was completed with a different hash, the call throws
-   * {@link FingerprintMismatchException} instead of returning that result.
+   * Returns a copy that sets a hash of the request, as 16 to 128 hex digits from {@link
+   * Fingerprints}, or null for none, which is the default. If the key was completed with a
+   * different hash, the call throws {@link FingerprintMismatchException} instead of returning that
+   * result. A takeover does not compare the hashes.
    */
   public Options fingerprint(String fingerprint) {
     return with(copy -> copy.fingerprint = fingerprint);
   }
 
   /**
-   * Sets the attempt ID, of 1 to 64 characters. By default, or with null, each call gets a random
-   * ID. A process that restarts and acquires with the same ID gets its own lease back, without
-   * waiting for it to expire. Two concurrent callers must not share an ID.
+   * Returns a copy that sets the attempt ID, of 1 to 64 characters. By default, or with null, each
+   * call gets a random ID. A process that restarts and acquires with the same ID gets its own lease
+   * back, without waiting for it to expire. Two concurrent callers must not share an ID.
    */
   public Options attempt(String attempt) {
     return with(copy -> copy.attempt = attempt);
   }
 
   /**
-   * Sets a deadline, in Unix milliseconds on the cluster's clock. A command that the cluster
-   * processes later changes nothing, and fails with {@link TooLateException}. By default there is
-   * no deadline.
+   * Returns a copy that sets a deadline, in milliseconds on the cluster's clock, which can lag
+   * behind Unix time. A command that the cluster processes later changes nothing, and fails with
+   * {@link TooLateException}. By default there is no deadline.
    */
   public Options notAfterMs(long notAfterMs) {
     return with(copy -> copy.notAfterMs = notAfterMs);
   }
 
   /**
-   * Sets what happens to the key if the action throws. By default, or with null, the record is
-   * deleted ({@link Ending#RELEASE}). The default is {@link Ending#ABANDON} instead if an earlier
-   * attempt may have run, or if the scope has the manual takeover policy.
+   * Returns a copy that sets what happens to the key if the action throws. By default, or with
+   * null, the record is deleted ({@link Ending#RELEASE}). The default is {@link Ending#ABANDON}
+   * instead if an earlier attempt may have run, or if the scope has the manual takeover policy.
    */
   public Options onError(Ending onError) {
     return with(copy -> copy.onError = onError);
   }
 
   /**
-   * Sets whether {@code get} may read from any node's local copy, which may be out of date. The
-   * default is false: reads see all earlier writes.
+   * Returns a copy that sets whether {@code get} may read from any node's local copy, which may be
+   * out of date. The default is false: reads see all earlier writes.
    */
   public Options stale(boolean stale) {
     return with(copy -> copy.stale = stale);
   }
 
   /**
-   * Sets whether the call throws {@link ResultNotEncodableException} if its result changes when it
-   * is serialized and deserialized. By default the first caller gets its value, and the client only
-   * logs a warning.
+   * Returns a copy that sets whether the call throws {@link ResultNotEncodableException} if its
+   * result changes when it is serialized and deserialized. By default the first caller gets its
+   * value, and the client only logs a warning.
    */
   public Options strictResults(boolean strict) {
     return with(copy -> copy.strictResults = strict);
   }
 
   /**
-   * Sets the maximum time that an action of {@code once}, {@code onceMany} or {@code withLease} may
-   * hold its lease. By default there is no limit. After that time, renewals stop, the lease counts
-   * as lost, and a blocking action is interrupted.
+   * Returns a copy that sets the maximum time that an action of {@code once}, {@code onceMany} or
+   * {@code withLease} may hold its lease. By default there is no limit. After that time, renewals
+   * stop, the lease counts as lost, and a blocking action is interrupted.
    *
    * <p>Once the action has stopped, the next caller can take over at once; with {@link #onError}
    * set to {@link Ending#KEEP}, only after the lease expires. A late result is still stored, unless
@@ -155,30 +158,32 @@ public final class Options {
   }
 
   /**
-   * Sets what happens if an acquire gets no response, and so may have been granted. With true, the
-   * default, the {@link OutcomeUnknownException} has the attempt ID, with which a retry gets that
-   * lease. With false, the client cancels the acquire in the background, so that the key does not
-   * stay held. An acquire with your own {@link #attempt} ID is never cancelled.
+   * Returns a copy that sets what happens if an acquire gets no response, and so may have been
+   * granted. With true, the default, the {@link OutcomeUnknownException} has the attempt ID, with
+   * which a retry gets that lease. With false, the client cancels the acquire in the background, so
+   * that the key does not stay held. An acquire with your own {@link #attempt} ID is never
+   * cancelled.
    */
   public Options resumable(boolean resumable) {
     return with(copy -> copy.isResumable = resumable);
   }
 
   /**
-   * Sets whether a blocking {@code once} inside a Spring transaction stores its result only after
-   * that transaction commits. After a rollback, the next caller then runs the action again. Use
-   * true if the action writes through the transaction, and false for another side effect, such as
-   * an email. The default is false, and logs a warning inside an HTTP request that has a receipt.
+   * Returns a copy that sets whether a blocking {@code once} inside a Spring transaction stores its
+   * result only after that transaction commits. After a rollback, the next caller then runs the
+   * action again. Use true if the action writes through the transaction, and false for another side
+   * effect, such as an email. The default is false, and logs a warning inside an HTTP request that
+   * has a receipt.
    */
   public Options join(boolean join) {
     return with(copy -> copy.join = join);
   }
 
   /**
-   * Sets whether {@code once} may return before the cluster has stored its result, which saves one
-   * round trip. The default is false. With true, a crash can repeat an action whose caller saw
-   * success, and other clients briefly see the key as in progress. A later failure is logged, and
-   * reported as a {@link ResultWarning}.
+   * Returns a copy that sets whether {@code once} may return before the cluster has stored its
+   * result, which saves one round trip. The default is false. With true, a crash can repeat an
+   * action whose caller saw success, and other clients briefly see the key as in progress. A later
+   * failure is logged, and reported as a {@link ResultWarning}.
    *
    * <p>The call still waits in a scope with the manual takeover policy, in a joined SQL
    * transaction, near the end of its lease, and while writes are failing or backed up. An enclosing

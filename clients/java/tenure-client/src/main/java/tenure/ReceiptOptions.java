@@ -77,8 +77,8 @@ public final class ReceiptOptions {
   }
 
   /**
-   * Sets the step name, which tells apart several receipt transactions for the same key. Each step
-   * runs exactly once, and needs its own name. The default is the empty string.
+   * Returns a copy that sets the step name, which tells apart several receipt transactions for the
+   * same key. Each step runs exactly once, and needs its own name. The default is the empty string.
    */
   public ReceiptOptions step(String step) {
     if (!requireNonNull(step, "step").matches("[^\\p{Cc}\\p{Cs}]{0,64}")) {
@@ -89,9 +89,9 @@ public final class ReceiptOptions {
   }
 
   /**
-   * Sets how long to wait while another holder's SQL transaction for the same key is still open,
-   * before the call throws {@link InProgressException}. The default is 5 seconds. The limit does
-   * not apply to your own statements.
+   * Returns a copy that sets how long to wait while another holder's SQL transaction for the same
+   * key is still open, before the call throws {@link InProgressException}. The default is 5
+   * seconds. The limit does not apply to your own statements.
    */
   public ReceiptOptions waitUpTo(Duration wait) {
     if (Time.checked("wait", wait).compareTo(Duration.ofDays(1)) > 0) {
@@ -101,8 +101,9 @@ public final class ReceiptOptions {
   }
 
   /**
-   * Sets the database schema that contains the table {@code tenure_receipts}, or on MySQL its
-   * database. Pass the name without quotes. The default is the connection's current schema.
+   * Returns a copy that sets the database schema that contains the table {@code tenure_receipts},
+   * or on MySQL its database. Pass the name without quotes. The default is the connection's current
+   * schema.
    */
   public ReceiptOptions schema(String schema) {
     if (requireNonNull(schema, "schema").isEmpty() || schema.indexOf('\0') >= 0) {
@@ -112,9 +113,10 @@ public final class ReceiptOptions {
   }
 
   /**
-   * Sets whether the body's JDBC connection and its statements fail as soon as the body has ended.
-   * Turn this on if the body shares the connection with other threads. By default they work until
-   * the connection is closed, so a late statement after a rollback could commit.
+   * Returns a copy that sets whether the body's JDBC connection and its statements fail as soon as
+   * the body has ended. Turn this on if the body shares the connection with other threads. By
+   * default they work until the connection is closed, so a late statement after a rollback could
+   * commit.
    *
    * <p>A guarded connection is a proxy: use {@link Connection#unwrap} instead of a cast. A
    * connection or transaction that the caller supplied is never guarded.
@@ -124,9 +126,9 @@ public final class ReceiptOptions {
   }
 
   /**
-   * Sets the isolation level of the receipt's SQL transaction, as a JDBC constant such as {@link
-   * Connection#TRANSACTION_SERIALIZABLE}. The default is the connection's level. The call throws if
-   * it would join an open transaction that has a lower level.
+   * Returns a copy that sets the isolation level of the receipt's SQL transaction, as a JDBC
+   * constant such as {@link Connection#TRANSACTION_SERIALIZABLE}. The default is the connection's
+   * level. The call throws if it would join an open transaction that has a lower level.
    */
   public ReceiptOptions isolation(int level) {
     if (Integer.bitCount(level) != 1 || level < 0 || level > Connection.TRANSACTION_SERIALIZABLE) {

@@ -24,8 +24,9 @@ public final class Receipts {
    * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
    * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
    * receipt} row. If that row already exists, returns the stored result without running {@code
-   * body}. {@code fingerprint} is a request hash that must match the row's, or null. {@link
-   * Lease#transaction} uses the same row, so either method replays the other's result.
+   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash that must match the
+   * row's, or null. {@link Lease#transaction} uses the same row, so either method replays the
+   * other's result.
    */
   public static <T, X extends Throwable> T transaction(
       DataSource database,
@@ -42,8 +43,8 @@ public final class Receipts {
    * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
    * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
    * receipt} row. If that row already exists, returns the stored result without running {@code
-   * body}. {@code fingerprint} is a request hash that must match the row's, or null. The result is
-   * stored as JSON.
+   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash that must match the
+   * row's, or null. The result is stored as JSON.
    */
   public static <T, X extends Throwable> T transaction(
       DataSource database, Name name, String fingerprint, Class<T> type, TransactionBody<T, X> body)
@@ -56,8 +57,8 @@ public final class Receipts {
    * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
    * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
    * receipt} row. If that row already exists, returns the stored result without running {@code
-   * body}. {@code fingerprint} is a request hash that must match the row's, or null. The connection
-   * must be in auto-commit mode, and stays open.
+   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash that must match the
+   * row's, or null. The connection must be in auto-commit mode, and stays open.
    */
   public static <T, X extends Throwable> T transaction(
       Connection database,
@@ -74,8 +75,9 @@ public final class Receipts {
    * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
    * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
    * receipt} row. If that row already exists, returns the stored result without running {@code
-   * body}. {@code fingerprint} is a request hash that must match the row's, or null. The adapter's
-   * database library runs the transaction, and {@code body} receives its transaction object.
+   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash that must match the
+   * row's, or null. The adapter's database library runs the transaction, and {@code body} receives
+   * its transaction object.
    */
   public static <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database,

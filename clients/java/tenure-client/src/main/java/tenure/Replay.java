@@ -2,7 +2,7 @@ package tenure;
 
 /**
  * The response to a duplicate: the key's action has already completed, and must not run again.
- * Times are Unix milliseconds on the cluster's clock.
+ * Times are milliseconds on the cluster's clock, which can lag behind Unix time.
  *
  * @param token the fencing token of the holder that completed the key
  * @param payload the stored result, or null if the key was completed without one

@@ -18,7 +18,7 @@ public sealed interface StoredRecord {
 
   /**
    * The record of a key whose action has started but not completed. Its lease may have expired.
-   * Times are Unix milliseconds on the cluster's clock.
+   * Times are milliseconds on the cluster's clock, which can lag behind Unix time.
    *
    * @param token the holder's fencing token
    * @param holder the holder's display name, or empty
@@ -41,8 +41,8 @@ public sealed interface StoredRecord {
       implements StoredRecord {}
 
   /**
-   * The record of a key whose action has completed. Times are Unix milliseconds on the cluster's
-   * clock.
+   * The record of a key whose action has completed. Times are milliseconds on the cluster's clock,
+   * which can lag behind Unix time.
    *
    * @param token the fencing token of the holder that completed the key
    * @param holder that holder's display name, or empty

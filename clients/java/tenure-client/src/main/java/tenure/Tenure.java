@@ -114,8 +114,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Runs {@code action} unless it has already completed for the key {@code name}, and stores its
    * result as JSON. Later calls with that key return the stored result. A call that finds the
-   * action still running throws {@link InProgressException}. If the action throws, the next call
-   * runs it again.
+   * action still running throws {@link InProgressException}. If the action throws or its process
+   * dies, a later call runs it again.
    */
   public <T, X extends Throwable> Outcome<T> once(
       Name name, Class<T> type, Options options, Action<T, X> action) throws X {
@@ -125,8 +125,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Runs {@code action} unless it has already completed for the key {@code name}, and stores its
    * result as JSON for 24 hours. Later calls with that key return the stored result. A call that
-   * finds the action still running throws {@link InProgressException}. If the action throws, the
-   * next call runs it again.
+   * finds the action still running throws {@link InProgressException}. If the action throws or its
+   * process dies, a later call runs it again.
    */
   public <T, X extends Throwable> Outcome<T> once(Name name, Class<T> type, Action<T, X> action)
       throws X {
@@ -136,8 +136,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Runs {@code action} unless it has already completed for the key {@code name}. No result is
    * stored: later calls with that key just skip the action. A call that finds the action still
-   * running throws {@link InProgressException}. If the action throws, the next call runs it again.
-   * The action must itself wait for any future that it starts.
+   * running throws {@link InProgressException}. If the action throws or its process dies, a later
+   * call runs it again. The action must itself wait for any future that it starts.
    */
   public <X extends Throwable> Outcome<Void> once(
       Name name, Options options, Action.Plain<X> action) throws X {
@@ -155,8 +155,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Runs {@code action} unless it has already completed for the key {@code name}. No result is
    * stored: for 24 hours, later calls with that key just skip the action. A call that finds the
-   * action still running throws {@link InProgressException}. If the action throws, the next call
-   * runs it again.
+   * action still running throws {@link InProgressException}. If the action throws or its process
+   * dies, a later call runs it again.
    */
   public <X extends Throwable> Outcome<Void> once(Name name, Action.Plain<X> action) throws X {
     return once(name, Options.defaults(), action);
@@ -164,8 +164,8 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Deduplicates a batch of any size: runs {@code action}, in order, for each item whose key has
-   * not completed before, and stores each result. Items with the same key run once. Returns one
-   * outcome per item.
+   * not completed before, and stores each result. Items with the same key run once. If the action
+   * throws or the process dies, a later call runs that item again. Returns one outcome per item.
    *
    * <p>An exception from the action fails only its own item. An interrupt or an {@link Error} ends
    * the whole call.
@@ -238,9 +238,10 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Waits for the distributed lock {@code name} in FIFO order, and runs {@code block} on the
-   * calling thread while holding it. The lock is released when the block returns or throws, and is
-   * not reentrant. If the lock is lost, the thread is interrupted; that interrupt is cleared before
-   * this method ends.
+   * calling thread while holding it. The lock is not reentrant. It is released when the block
+   * returns or throws, except that under the manual takeover policy an exception leaves it for an
+   * operator. If the lock is lost, the thread is interrupted; that interrupt is cleared before this
+   * method ends.
    *
    * @throws InProgressException if another caller still holds the lock after {@link
    *     LockOptions#timeout}
@@ -261,8 +262,9 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Waits without a time limit for the distributed mutex {@code name}, and runs {@code block} on
-   * the calling thread while holding it. The lock is released when the block returns or throws, and
-   * is not reentrant. If the lock is lost, the thread is interrupted, and the call throws {@link
+   * the calling thread while holding it. The lock is not reentrant. It is released when the block
+   * returns or throws, except that under the manual takeover policy an exception leaves it for an
+   * operator. If the lock is lost, the thread is interrupted, and the call throws {@link
    * LeaseLostException}.
    */
   public <X extends Throwable> void lock(Name name, HeldLock.Block<X> block) throws X {
@@ -271,8 +273,9 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Waits for the distributed lock {@code name} in FIFO order, runs {@code block} on the calling
-   * thread while holding it, and returns the block's value. The lock is released when the block
-   * returns or throws, and is not reentrant.
+   * thread while holding it, and returns the block's value. The lock is not reentrant. It is
+   * released when the block returns or throws, except that under the manual takeover policy an
+   * exception leaves it for an operator.
    *
    * @throws InProgressException if another caller still holds the lock after {@link
    *     LockOptions#timeout}
@@ -295,7 +298,7 @@ public final class Tenure implements AutoCloseable {
    * Watches who holds the lock {@code name}, as for leader election. The stream's first element is
    * the current holder, or empty if the lock is free. Each later element blocks until the holder
    * changes, and may skip a short-lived holder. The stream never ends, but throws if the cluster is
-   * unreachable for the client's timeout.
+   * unreachable for the client's timeout. On a semaphore, only slot 0 is watched.
    */
   public Stream<Optional<LockHolder>> holders(Name name) {
     return new HolderWatch(cluster, name).stream();
@@ -389,7 +392,8 @@ public final class Tenure implements AutoCloseable {
    * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
    * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
    * token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if another
-   * caller has taken over.
+   * caller has taken over. Under the manual takeover policy, an operator must resolve the record
+   * first.
    */
   public void abandon(Name name, long token, Options options) {
     write(
@@ -401,7 +405,8 @@ public final class Tenure implements AutoCloseable {
    * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
    * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
    * token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if another
-   * caller has taken over.
+   * caller has taken over. Under the manual takeover policy, an operator must resolve the record
+   * first.
    */
   public void abandon(Name name, long token) {
     abandon(name, token, Options.defaults());
@@ -503,7 +508,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
    * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}.
+   * from {@code acquireAll}. Under the manual takeover policy, an operator must resolve the record
+   * first.
    */
   public void abandonAll(List<Name> names, long token, Options options) {
     write(
@@ -514,7 +520,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
    * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}.
+   * from {@code acquireAll}. Under the manual takeover policy, an operator must resolve the record
+   * first.
    */
   public void abandonAll(List<Name> names, long token) {
     abandonAll(names, token, Options.defaults());
@@ -523,7 +530,7 @@ public final class Tenure implements AutoCloseable {
   /**
    * Waits up to {@code atMost} for the current holder of the key {@code name} to finish, without
    * acquiring the key. The outcome says whether the key has completed, has no record, has an
-   * expired lease, or is still held.
+   * expired lease, or is still held. A timeout is not an error: it gives {@link Waited.StillHeld}.
    */
   public Waited await(Name name, Duration atMost) {
     return call(

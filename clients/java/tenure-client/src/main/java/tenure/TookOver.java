@@ -6,6 +6,7 @@ package tenure;
  *
  * @param token the previous holder's fencing token
  * @param holder its display name, or empty
- * @param acquiredMs when it acquired the lease, in Unix milliseconds on the cluster's clock
+ * @param acquiredMs when it acquired the lease, in milliseconds on the cluster's clock, which can
+ *     lag behind Unix time
  */
 public record TookOver(long token, String holder, long acquiredMs) {}

@@ -10,7 +10,8 @@ import org.springframework.transaction.annotation.Isolation;
 /**
  * Deduplicates the calls of a Spring bean's method by a key. The first call runs, and its result is
  * stored. Later calls with that key, on any instance, return the stored result, or throw {@link
- * tenure.InProgressException} while the first call is running.
+ * tenure.InProgressException} while the first call is running. If the method throws or its process
+ * dies, nothing is stored, and a later call runs it again.
  *
  * <p>Inside a transaction, the result is stored after the commit. If the method returns and is then
  * rolled back, the next call runs with {@code mayHaveRun()} true. {@link CurrentLease} gives the

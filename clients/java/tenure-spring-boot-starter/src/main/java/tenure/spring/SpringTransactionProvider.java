@@ -19,8 +19,8 @@ import tenure.internal.sql.TransactionProvider;
  */
 public final class SpringTransactionProvider implements TransactionProvider {
   /**
-   * Begins a Spring transaction on {@code database} for a receipt, with the default isolation
-   * level, or joins the thread's open transaction.
+   * Internal: begins a Spring transaction on {@code database} for a receipt, with the default
+   * isolation level, or joins the thread's open transaction.
    */
   public Transaction begin(DataSource database) throws SQLException {
     return begin(database, Transaction.DEFAULT_ISOLATION);

@@ -97,7 +97,9 @@ public final class TestCluster implements AutoCloseable {
 
     /**
      * Starts the test cluster, or attaches to a {@linkplain #running running} one, and returns when
-     * it is ready. Throws if the binary does not start, or the running cluster does not respond.
+     * it is ready. Starting launches {@code tenure dev --test} as a child process, from {@link
+     * #binary}, {@code TENURE_BIN} or the {@code PATH}. Throws if the binary does not start, or the
+     * running cluster does not respond.
      */
     public TestCluster start() {
       TestCluster cluster = running.isEmpty() ? new TestCluster(this) : new TestCluster(running);
@@ -150,8 +152,9 @@ public final class TestCluster implements AutoCloseable {
   }
 
   /**
-   * Starts an in-memory test cluster with one node, and returns when it is ready. Close it after
-   * the test.
+   * Starts an in-memory test cluster with one node, and returns when it is ready. This method
+   * launches {@code tenure dev --test} as a child process, from {@code TENURE_BIN} or the {@code
+   * PATH}, and throws if it cannot. Close the cluster after the test.
    */
   public static TestCluster start() {
     return builder().start();
@@ -202,7 +205,8 @@ public final class TestCluster implements AutoCloseable {
 
   /**
    * Moves the test cluster's clock forward by {@code by}, so that leases and stored results expire
-   * without real waiting. Returns the new time, in Unix milliseconds.
+   * without real waiting. Returns the new cluster time, in milliseconds. The clients' clocks do not
+   * move.
    */
   public long advance(Duration by) {
     return call("POST", "test/clock", Map.of("advance_ms", by.toMillis()))
@@ -247,16 +251,19 @@ public final class TestCluster implements AutoCloseable {
 
   /**
    * Simulates a power failure of the leader node, which restarts after one second. Returns that
-   * node's ID. The cluster needs three nodes.
+   * node's ID without waiting for a new leader or the recovery. Throws unless the cluster has at
+   * least three nodes.
    */
   public long crashLeader() {
     return leader("crash", Duration.ofSeconds(1));
   }
 
   /**
-   * Injects a failure of the leader node for the time {@code lasting}, and returns that node's ID.
-   * {@code fault} is {@code crash} (power failure), {@code isolate} (network partition), {@code
-   * pause} (frozen process) or {@code transfer} (hand leadership to another node).
+   * Injects a failure of the leader node, and returns that node's ID without waiting for a new
+   * leader or the recovery. {@code fault} is {@code crash} (power failure), {@code isolate}
+   * (network partition) or {@code pause} (frozen process), which end after {@code lasting} (at most
+   * 10 minutes), or {@code transfer} (hand leadership to another node). Throws unless the cluster
+   * has at least three nodes.
    */
   public long leader(String fault, Duration lasting) {
     return call("POST", "test/leader", Map.of("do", fault, "for_ms", lasting.toMillis()))

@@ -43,7 +43,10 @@ import tenure.spring.Durations;
 /**
  * A servlet filter that deduplicates requests by their {@code Idempotency-Key} header. The first
  * request with a key runs the handler, and its response is stored. Retries by the same user get the
- * stored response, on any instance of the service.
+ * stored response, on any instance of the service. A response that invites a retry, such as 5xx,
+ * 429, 408 or 401, is not stored, so the retry runs the handler again, as it does after a crash. By
+ * default only POST and PATCH are deduplicated, and they get 400 without a key and 403 without an
+ * authenticated user.
  *
  * <p>The property {@code tenure.idempotency.service} installs the filter. To install it yourself,
  * register it with async support for the dispatcher types REQUEST, FORWARD, ASYNC and ERROR, and
