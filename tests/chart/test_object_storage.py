@@ -115,6 +115,15 @@ def on_volume(desk: Workstation) -> list[str]:
     return sorted(file.name for file in desk.volume("tenure-backup").glob("*.backup"))
 
 
+def has_succeeded(desk: Workstation, job_prefix: str) -> bool:
+    jobs = [
+        job
+        for job in desk.get("jobs", "apis/batch/v1")["items"]
+        if job["metadata"]["name"].startswith(job_prefix)
+    ]
+    return any(job["status"].get("succeeded") for job in jobs)
+
+
 def configure(desk: Workstation, edit: str = "") -> None:
     """Gives the jobs the manual's `rclone.conf`, after this sed command."""
     secret = f"secret generic tenure-rclone --from-file=rclone.conf=<(sed '{edit}' rclone.conf)"
@@ -137,7 +146,8 @@ def test_backups_survive_a_bad_key_and_a_full_volume(desk: Workstation) -> None:
     assert "volume.backups" not in desk.get("configmaps/tenure-state")["data"]
     desk.run("kubectl delete job early --cascade=foreground")
     configure(desk)
-    eventually("the first backup", lambda: desk.kubelet.pod("tenure-backup").has_ended)
+    # A pod that has failed stays, so only the Job tells of a success.
+    eventually("the first backup", lambda: has_succeeded(desk, "tenure-backup"))
 
     configure(desk, "s/SECRET_KEY/EXPIRED/")
     desk.run("kubectl create job expired --from=cronjob/tenure-backup")
