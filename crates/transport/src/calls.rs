@@ -36,6 +36,9 @@ const SILENT_LOOKS: u32 = 3;
 /// written, so the limit also holds if the node does not read.
 const PLACE_BYTES: usize = 4 * 1024;
 
+/// A connection is congested while more than this many bytes wait for its socket.
+const CONGESTED_BYTES: usize = 32 * 1024;
+
 /// How many places a request takes: one, and one more for each full [`PLACE_BYTES`].
 pub(crate) fn places(ask: &Ask) -> u32 {
     let size = match ask {
@@ -184,7 +187,7 @@ async fn write_all<W: AsyncWrite + Unpin>(
         }
         left = left.get(written..).unwrap_or_default();
         if written < bytes.len() {
-            calls.lock().part_left = Some(Instant::now());
+            calls.wrote_part(left.len());
         }
     }
     Ok(())
@@ -197,6 +200,8 @@ pub(crate) struct Calls {
     state: Mutex<State>,
     /// Notified when a frame is pushed into an empty buffer.
     pushed: Notify,
+    /// Notified when the connection may have ceased to be congested.
+    pub(crate) drained: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -207,8 +212,10 @@ pub(crate) struct State {
     taken: u64,
     /// How many bytes have been sent.
     written: u64,
+    /// How many of the taken bytes the socket has not accepted yet.
+    writing: usize,
     /// When the last part of a large request was sent.
-    part_left: Option<Instant>,
+    pub(crate) part_left: Option<Instant>,
     /// The id of the request whose large answer is arriving, and when its last part arrived.
     part_came: Option<(u64, Instant)>,
     /// Calls that were cancelled before their frames were written: where each frame starts, and how
@@ -260,7 +267,7 @@ impl From<Sender> for Envelope {
 impl Calls {
     pub(crate) fn new() -> Self {
         let places = Semaphore::new(PLACES);
-        Self { places, state: Mutex::default(), pushed: Notify::new() }
+        Self { places, state: Mutex::default(), pushed: Notify::new(), drained: Notify::new() }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
@@ -330,8 +337,25 @@ impl Calls {
         for (_, places) in state.given_up.extract_if(.., |(starts_at, _)| *starts_at < written) {
             self.places.add_permits(places);
         }
+        let was_congested = state.is_congested();
         std::mem::swap(&mut state.unsent, bytes);
         state.taken = state.taken.saturating_add(bytes.len() as u64);
+        self.set_writing(state, bytes.len(), was_congested);
+    }
+
+    fn wrote_part(&self, left: usize) {
+        let mut state = self.lock();
+        state.part_left = Some(Instant::now());
+        let was_congested = state.is_congested();
+        self.set_writing(state, left, was_congested);
+    }
+
+    fn set_writing(&self, mut state: MutexGuard<'_, State>, bytes: usize, was_congested: bool) {
+        state.writing = bytes;
+        if was_congested && !state.is_congested() {
+            drop(state);
+            self.drained.notify_waiters();
+        }
     }
 
     /// Gives a frame to its call. There is none if it was dropped while the frame was on the way.
@@ -355,6 +379,7 @@ impl Calls {
     pub(crate) fn break_off(&self, broken: &Broken) {
         self.lock().break_off(broken);
         self.places.close();
+        self.drained.notify_waiters();
     }
 
     pub(crate) fn why_broken(&self) -> NotSent {
@@ -363,6 +388,10 @@ impl Calls {
 }
 
 impl State {
+    pub(crate) fn is_congested(&self) -> bool {
+        self.broken.is_none() && self.unsent.len() + self.writing > CONGESTED_BYTES
+    }
+
     fn send(
         &mut self,
         ask: Ask,

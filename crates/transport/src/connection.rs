@@ -271,6 +271,30 @@ impl Connection {
         self.calls.places.available_permits() < places_for(REQUEST_BYTES) as usize
     }
 
+    /// Whether a new request would wait behind earlier ones that the socket has not accepted yet.
+    #[must_use]
+    pub fn is_congested(&self) -> bool {
+        self.calls.lock().is_congested()
+    }
+
+    /// Returns when the connection is not [congested](Connection::is_congested), or has ended.
+    pub async fn drained(&self) {
+        loop {
+            // Created before the check, so that no notification is missed.
+            let drained = self.calls.drained.notified();
+            if !self.is_congested() {
+                return;
+            }
+            drained.await;
+        }
+    }
+
+    /// Whether the socket of a congested connection has accepted any bytes within this time.
+    #[must_use]
+    pub fn has_written_within(&self, time: Duration) -> bool {
+        self.calls.lock().part_left.is_some_and(|written| written.elapsed() < time)
+    }
+
     /// Closes the connection because the node is silent. Calls in flight end as lost, or as not
     /// sent.
     pub fn give_up(&self) {

@@ -26,6 +26,11 @@ const INTERVAL: Duration = Duration::from_secs(5);
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
 
+/// The kernel buffers at most this many unsent bytes. By default it takes megabytes, which on a slow
+/// link would delay a heartbeat for seconds, where no queue of ours could let it overtake.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES: u32 = 128 * 1024;
+
 /// The next address of a name is tried if the one before has not answered for this long. A dial of a
 /// node may take a second, so that some addresses of machines that are gone do no harm.
 const NEXT: Duration = Duration::from_millis(150);
@@ -104,6 +109,9 @@ fn tune(socket: &TcpStream) -> io::Result<()> {
     socket.set_tcp_keepalive(&keepalive)?;
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
+    // Some sandboxes lack this option, and a connection works without it.
+    #[cfg(target_os = "linux")]
+    drop(socket.set_tcp_notsent_lowat(UNSENT_BYTES));
     Ok(())
 }
 
