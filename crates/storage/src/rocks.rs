@@ -5,6 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
@@ -63,7 +64,8 @@ impl RocksDisk {
         let mut without_disk = ReadOptions::default();
         without_disk.set_read_tier(ReadTier::BlockCache);
         let (budget, shapes) = (self.budget, Mutex::new(shapes));
-        Arc::new(Rocks { db, layout, budget, shapes, without_disk, readahead })
+        let is_relocating = AtomicBool::new(false);
+        Arc::new(Rocks { db, layout, budget, shapes, is_relocating, without_disk, readahead })
     }
 }
 
@@ -213,6 +215,8 @@ struct Rocks {
     layout: Layout,
     budget: Budget,
     shapes: Mutex<Shapes>,
+    /// Whether compactions of the records move blobs. Used only under the lock of `shapes`.
+    is_relocating: AtomicBool,
     without_disk: ReadOptions,
     /// For scans, in bytes. With 0, RocksDB chooses.
     readahead: usize,

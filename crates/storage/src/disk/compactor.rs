@@ -34,6 +34,8 @@ pub(crate) struct Usage {
     /// Dead values in blob files, as far as compactions have found them.
     pub(crate) blob_garbage: u64,
     pub(crate) unflushed: u64,
+    /// The tables of records that no compaction has read yet. The next one rewrites all of them.
+    pub(crate) level_zero: u64,
     pub(crate) compaction_debt: u64,
     /// Free space in its file system.
     pub(crate) free: u64,

@@ -27,7 +27,7 @@ const WAL_BYTES: u64 = 256 * MIB;
 const INFO_LOGS: usize = 2;
 const INFO_LOG_BYTES: usize = 4 * 1024 * 1024;
 /// With less free space, no compaction starts by itself: a failed write stops the node.
-const PAUSE_BELOW: u64 = 64 * MIB;
+pub(super) const PAUSE_BELOW: u64 = 64 * MIB;
 
 /// The options that change while a database is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +47,15 @@ impl Shape {
         };
         let memtable = (1 << (free / 64).max(4 * MIB).ilog2()).min(most as u64);
         Self { memtable, is_paused: free < PAUSE_BELOW, is_packed }
+    }
+
+    /// This shape, without automatic compactions if `is_paused`.
+    pub(super) fn paused_if(self, is_paused: bool) -> Self {
+        Self { is_paused: self.is_paused || is_paused, ..self }
+    }
+
+    pub(super) fn is_paused(self) -> bool {
+        self.is_paused
     }
 
     /// The options as RocksDB names them.
@@ -160,9 +169,7 @@ impl RocksDisk {
     /// would unpack them.
     pub(super) fn first_shapes(&self, layout: Layout, free: u64) -> Shapes {
         let shape = Shape::new(layout, self.budget, free, false);
-        let of = |&family| {
-            (family, Shape { is_paused: shape.is_paused || family == Family::Records, ..shape })
-        };
+        let of = |&family| (family, shape.paused_if(family == Family::Records));
         layout.families().iter().map(of).collect()
     }
 }

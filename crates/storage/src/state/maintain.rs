@@ -21,7 +21,8 @@ const IDLE: Duration = Duration::from_secs(10);
 const PINNED: Duration = Duration::from_secs(30);
 /// Pause after an error.
 const RETRY: Duration = Duration::from_secs(10);
-/// Pause after a sweep without an effect. The next one would cost as much, and probably end alike.
+/// The longest pause after a sweep without an effect. The pause starts at [`RETRY`], because a
+/// concurrent compaction can be the cause, and doubles with each such sweep in a row.
 const RETRY_SWEEP: Duration = Duration::from_secs(600);
 
 impl StateStore {
@@ -139,14 +140,45 @@ async fn repeat<T: Copy, F: Future<Output = io::Result<T>>>(
     mut last: T,
     work: impl Fn(T) -> F,
 ) {
+    let mut retry_sweep = RETRY;
     loop {
         sleep(pause).await;
         match work(last).await {
-            Ok(next) => last = next,
+            Ok(next) => {
+                last = next;
+                retry_sweep = RETRY;
+            }
             Err(error) => {
                 tracing::warn!(%error, "maintenance of the data directory failed");
-                sleep(if error.kind() == NO_PROGRESS { RETRY_SWEEP } else { RETRY }).await;
+                if error.kind() == NO_PROGRESS {
+                    sleep(retry_sweep).await;
+                    retry_sweep = (retry_sweep * 2).min(RETRY_SWEEP);
+                } else {
+                    sleep(RETRY).await;
+                }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::future::ready;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sweep_without_an_effect_is_retried_soon_and_then_less_often() {
+        let (began, calls) = (Instant::now(), RefCell::new(Vec::new()));
+        let work = |()| {
+            calls.borrow_mut().push(began.elapsed().as_secs());
+            let succeeds = calls.borrow().len() == 9;
+            ready(if succeeds { Ok(()) } else { Err(io::Error::from(NO_PROGRESS)) })
+        };
+        assert!(timeout(Duration::from_secs(1860), repeat(ROUND, (), work)).await.is_err());
+        assert_eq!(calls.into_inner(), [1, 12, 33, 74, 155, 316, 637, 1238, 1839, 1840, 1851]);
     }
 }

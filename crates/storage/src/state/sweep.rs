@@ -8,6 +8,7 @@ use std::time::Duration;
 use openraft::RaftSnapshotBuilder as _;
 use tokio::time::sleep;
 
+use super::catalog::Total;
 use super::space::MIB;
 use super::{Shared, StateStore};
 use crate::disk::Family;
@@ -64,7 +65,14 @@ impl StateStore {
             }
             sleep(PAUSE).await;
         }
-        match has_room(self.compactor(|db| db.usage()).await?) {
+        let mut usage = self.compactor(|db| db.usage()).await?;
+        if usage.free < usage.unflushed + usage.level_zero + ROOM {
+            // The first slice also rewrites what is live in level 0.
+            let space = self.blocking(|state| state.shared.space(Total::default())).await?;
+            let live = usage.bytes.saturating_sub(space.garbage());
+            usage.free = usage.free.saturating_sub(usage.level_zero.min(live));
+        }
+        match has_room(usage) {
             true => Ok(()),
             false => Err(io::ErrorKind::StorageFull.into()),
         }
