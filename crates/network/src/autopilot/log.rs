@@ -45,6 +45,7 @@ pub(crate) async fn run(board: Arc<Board>, members: Members, log: LogStore, inte
             interval,
             snapshot_bytes,
             spare_bytes,
+            free_bytes: own.free_bytes,
             followers,
             wants_snapshot,
         };

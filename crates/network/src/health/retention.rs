@@ -7,8 +7,13 @@ const MIB: u64 = 1024 * 1024;
 /// Most bytes of log after the last snapshot, and most that every node keeps behind it. openraft only
 /// counts entries, and one entry can have a megabyte.
 const SEGMENT_BYTES: u64 = 512 * MIB;
-/// The maximum size of the log after the last snapshot, on a full disk.
+/// The maximum size of the log after the last snapshot, on a nearly full disk.
 const SCARCE_BYTES: u64 = 32 * MIB;
+/// A node that refuses writes for lack of space drops a log that is larger than this. An entry takes
+/// twice its size while it is in RocksDB's write-ahead log, and no later write would replace it.
+const FULL_BYTES: u64 = 8 * MIB;
+/// The free space that such a node needs for the snapshot, which flushes the entries after the last.
+const FLUSH_BYTES: u64 = 2 * SCARCE_BYTES;
 /// However small the state is, the log is kept for this many snapshot intervals.
 const SHORT_ABSENCE: u64 = 6;
 /// A member that is catching up may need this many times the size of a snapshot. It would have to
@@ -35,6 +40,8 @@ pub(crate) struct Facts {
     pub(crate) snapshot_bytes: u64,
     /// Free space beyond the minimum.
     pub(crate) spare_bytes: u64,
+    /// Free space, including the minimum.
+    pub(crate) free_bytes: u64,
     pub(crate) followers: Vec<Follower>,
     /// Whether a paused member must get a snapshot, because it has no room for the log.
     pub(crate) wants_snapshot: bool,
@@ -55,7 +62,10 @@ pub(crate) fn decide(facts: &Facts, bytes_after: impl Fn(u64) -> u64) -> Decisio
         0 => 0,
         _ => spare_bytes.saturating_add(bytes_after(purged)) / 4,
     };
-    let segment = (room / 2).clamp(SCARCE_BYTES, SEGMENT_BYTES);
+    let segment = match spare_bytes {
+        0 if facts.free_bytes >= FLUSH_BYTES => FULL_BYTES,
+        _ => (room / 2).clamp(SCARCE_BYTES, SEGMENT_BYTES),
+    };
     let by_count = covered.saturating_sub(interval);
     let is_heavy = bytes_after(by_count.max(purged)).saturating_sub(bytes_after(covered)) > segment;
     let waits_for = |follower: &&Follower| {
@@ -110,11 +120,43 @@ mod tests {
                 interval: 50,
                 snapshot_bytes: snapshot * MIB,
                 spare_bytes: spare * MIB,
+                free_bytes: (spare + 256) * MIB,
                 followers: vec![Follower { index, is_catching_up }],
                 wants_snapshot: false,
             };
             let wanted = Decision { takes_snapshot: spare == 0, purges_through: Some(through) };
             assert_eq!(decide(&facts, |index| (5000 - index) * MIB), wanted, "{facts:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_refuses_writes_drops_its_log() {
+        // The log has the entries 1 to `last`, of a MiB each. The minimum is 256 MiB.
+        #[rustfmt::skip]
+        let table = [
+            // case                  free  covered  last  follower  snapshot  purged through
+            ("before its snapshot",  240,  0,       30,   None,     true,     None),
+            ("after its snapshot",   240,  30,      30,   None,     false,    Some(30)),
+            ("a follower is behind", 240,  30,      30,   Some(20), false,    Some(20)),
+            ("nothing to gain",      240,  8,       16,   None,     false,    None),
+            ("no room for a flush",  20,   0,       30,   None,     false,    None),
+            ("above the minimum",    260,  30,      60,   None,     false,    None),
+        ];
+        for (case, free, covered, last, follower, takes_snapshot, purges_through) in table {
+            let follower = follower.map(|index| Follower { index, is_catching_up: true });
+            let facts = Facts {
+                first: 1,
+                last,
+                covered,
+                interval: 50_000,
+                snapshot_bytes: MIB,
+                spare_bytes: u64::saturating_sub(free, 256) * MIB,
+                free_bytes: free * MIB,
+                followers: follower.into_iter().collect(),
+                wants_snapshot: false,
+            };
+            let wanted = Decision { takes_snapshot, purges_through };
+            assert_eq!(decide(&facts, |index| (last - index) * MIB), wanted, "{case}");
         }
     }
 }
