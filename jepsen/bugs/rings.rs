@@ -55,9 +55,14 @@ const REGIONS: Ring =
     Ring::Fixed("tenure-simulation", "simulation", "many_seeds_with_regions_are_right");
 const LOCKS: Ring =
     Ring::Fixed("tenure-simulation", "simulation", "many_seeds_with_locks_are_right");
+const LIVENESS: Ring = simulated("many_seeds_with_sequences_of_faults_are_live");
+
+const fn simulated(test: &'static str) -> Ring {
+    Ring::Fixed("tenure-simulation", "simulation", test)
+}
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 69] = [
+pub(crate) const BUGS: [Bug; 75] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -463,6 +468,49 @@ pub(crate) const BUGS: [Bug; 69] = [
             "gray",
             "overload::hangups::a_whole_complete_is_stored_and_its_dead_caller_gets_no_lease",
         )],
+    },
+    Bug {
+        number: 70,
+        name: "every-move-in-vain",
+        rings: &[
+            simulated("a_slow_leader_resigns_although_its_predecessor_has_just_resigned"),
+            LIVENESS,
+        ],
+    },
+    Bug {
+        number: 71,
+        name: "pause-cancels-snapshots",
+        rings: &[
+            simulated("a_snapshot_that_the_majority_needs_outlasts_stalls_of_its_link"),
+            LIVENESS,
+        ],
+    },
+    Bug {
+        number: 72,
+        name: "forwarded-in-order",
+        rings: &[
+            simulated("results_that_fill_the_uplink_of_a_follower_starve_no_other_tenant"),
+            LIVENESS,
+        ],
+    },
+    Bug {
+        number: 73,
+        name: "sync-time-ignored",
+        rings: &[Ring::Fixed(
+            "tenure-scheduler",
+            "tenure_scheduler",
+            "tests::flow::the_window_follows_disks_that_slow_down_under_load_up_to_a_limit",
+        )],
+    },
+    Bug {
+        number: 74,
+        name: "late-proposed-first",
+        rings: &[simulated("a_flood_of_heartbeats_uses_the_capacity"), LIVENESS],
+    },
+    Bug {
+        number: 75,
+        name: "window-stays-large",
+        rings: &[simulated("goodput_holds_if_all_links_are_slow"), LIVENESS],
     },
 ];
 

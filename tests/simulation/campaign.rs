@@ -181,13 +181,14 @@ impl Sum {
             println!("wrong: {again}");
         }
         // Each such run fails by itself if it has tested too little.
-        if variant.gray || variant.pairs || variant.recovery {
+        if variant.gray || variant.script.is_some() || variant.quorum_loss {
             return u8::from(!self.failed.is_empty());
         }
         let distant = self.seen.get("runs with distant regions").copied().unwrap_or(0);
         let runs = self.done - distant + distant / 5;
         let floors: &[_] = match variant {
             Variant { actions: true, .. } => &crate::gray::actions::FLOORS,
+            Variant { liveness: true, .. } => &crate::gray::liveness::FLOORS,
             Variant { locks: true, .. } => &crate::gray::locks::FLOORS,
             _ => &FLOORS,
         };

@@ -6,13 +6,13 @@
 
 pub(crate) mod actions;
 mod host;
+pub(crate) mod liveness;
 pub(crate) mod locks;
 mod network;
-pub(crate) mod pairs;
-pub(crate) mod recovery;
+pub(crate) mod quorum_loss;
 mod tap;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +47,13 @@ const TIME_SLICE: Duration = ms(10);
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
+}
+
+/// The default settings with this profile.
+fn config(profile: Profile) -> Config {
+    let [heartbeat, election_min, election_max] = profile.timing_ms().map(ms);
+    let region = "only".parse().ok().filter(|_| profile == Profile::Lan);
+    Config { profile, region, heartbeat, election_min, election_max, ..Config::default() }
 }
 
 fn acquire(scope: &str, key: String) -> Command {
@@ -101,6 +108,8 @@ struct Run {
     config: Config,
     machines: BTreeMap<u64, Arc<Machine>>,
     hosts: BTreeMap<u64, Host>,
+    /// The nodes that get no CPU.
+    frozen: BTreeSet<u64>,
     clients: Host,
     processes: Vec<Process>,
     network: Network,
@@ -159,14 +168,15 @@ pub(crate) fn run(seed: u64, variant: Variant, shows: bool) -> Report {
 
 impl Run {
     fn new(voters: u64, profile: Profile, distance: Duration, shows: bool) -> Self {
-        let [heartbeat, election_min, election_max] = profile.timing_ms().map(ms);
-        let region = "only".parse().ok().filter(|_| profile == Profile::Lan);
-        let config =
-            Config { profile, region, heartbeat, election_min, election_max, ..Config::default() };
+        Self::with(voters, config(profile), distance, shows)
+    }
+
+    fn with(voters: u64, config: Config, distance: Duration, shows: bool) -> Self {
         let mut run = Self {
             now: Duration::ZERO,
             machines: BTreeMap::new(),
             hosts: BTreeMap::new(),
+            frozen: BTreeSet::new(),
             clients: Host::new(),
             processes: Vec::new(),
             network: Network::new(distance),
@@ -183,15 +193,25 @@ impl Run {
         run
     }
 
-    /// Only before the first step, because all hosts count their time from the start of the run.
     fn boot(&mut self, id: u64, mode: JoinMode) {
         let machine = Machine::new(id, 1.0, &self.config, mode, ClusterVersion::NEWEST);
-        let (machine, host) = (Arc::new(machine), Host::new());
+        self.machines.insert(id, Arc::new(machine));
+        self.start(id);
+    }
+
+    /// Starts a node that was killed.
+    fn restart(&mut self, id: u64) {
+        self.machines[&id].disk.kill_keeping(|pending| pending);
+        self.start(id);
+    }
+
+    fn start(&mut self, id: u64) {
+        let machine = Arc::clone(&self.machines[&id]);
+        let host = Host::at(self.now);
         let net = Arc::new(Interface(id, self.network.clone()));
         let [rpc, http] = [address(id), member(id).http].map(|at| self.network.ports.listen(&at));
         let rpc = self.tap.attach(&machine, rpc);
-        host.runtime.spawn(Arc::clone(&machine).serve(net, rpc, Some(http)));
-        self.machines.insert(id, machine);
+        host.runtime.spawn(machine.serve(net, rpc, Some(http), host.origin));
         self.hosts.insert(id, host);
     }
 
@@ -209,6 +229,11 @@ impl Run {
         (0..3).map(client).collect()
     }
 
+    /// Only before the first step.
+    fn set_caches(&self, has_caches: bool) {
+        self.machines.values().for_each(|machine| *machine.has_caches.lock() = Some(has_caches));
+    }
+
     fn note(&self, event: &str) {
         self.trace.note(self.now.as_millis(), event);
     }
@@ -223,7 +248,7 @@ impl Run {
         match fault {
             Fault::DiskDelay(delay) => machine.set_disk_delay(delay),
             Fault::FreeBytes(bytes) => machine.disk.set_free_bytes(bytes),
-            Fault::Link(fault) => self.network.set_fault(Some((machine.id, fault))),
+            Fault::Link(fault) => self.network.set_faults(vec![(machine.id, fault)]),
             Fault::Stalls(mean) => self.starved = Some((mean, self.now..self.now)),
         }
     }
@@ -231,7 +256,7 @@ impl Run {
     fn heal(&mut self) {
         self.install(Fault::DiskDelay(Duration::ZERO));
         self.install(Fault::FreeBytes(u64::MAX));
-        self.network.set_fault(None);
+        self.network.set_faults(Vec::new());
         self.starved = None;
         self.note("healed");
     }
@@ -267,7 +292,8 @@ impl Run {
         let stalls = self.starved.as_ref().is_some_and(|(_, slice)| !slice.contains(&self.now));
         self.tap.lock().now = self.now;
         self.network.step(self.now);
-        for (id, host) in self.hosts.iter().filter(|(id, _)| !stalls || **id != self.seen.member) {
+        let is_stopped = |id: &u64| self.frozen.contains(id) || stalls && *id == self.seen.member;
+        for (id, host) in self.hosts.iter().filter(|(id, _)| !is_stopped(id)) {
             let _span = tracing::error_span!("node", id, ms = self.now.as_millis()).entered();
             host.step(self.now);
         }

@@ -51,6 +51,8 @@ pub(crate) struct Machine {
     /// When its clocks stand still.
     pub(crate) stops: Stops,
     config: Config,
+    /// Whether the node has memory for caches. None if each start draws that.
+    pub(crate) has_caches: Mutex<Option<bool>>,
     /// Added to each operation on the disk.
     disk_delay: Arc<Mutex<Duration>>,
     /// Added to each read of the tables.
@@ -132,6 +134,7 @@ impl Machine {
                 region: config.region.clone().or_else(|| region_name(region(id)).parse().ok()),
                 ..config.clone()
             },
+            has_caches: Mutex::default(),
             disk_delay: Arc::default(),
             table_delay: Arc::default(),
             disk_max_us: Arc::new(AtomicU64::new(DISK_MAX_US)),
@@ -233,18 +236,19 @@ impl Machine {
     /// crashed.
     pub(crate) async fn main(self: Arc<Self>, links: Links) -> turmoil::Result {
         let rpc = Box::new(links.listen().await?);
-        self.serve(Arc::new(links), rpc, None).await;
+        self.serve(Arc::new(links), rpc, None, Instant::now()).await;
         std::future::pending().await
     }
 
-    /// Runs the node until it ends.
+    /// Runs the node until it ends. Outside of turmoil, `origin` is the start of the run.
     pub(crate) async fn serve(
         self: Arc<Self>,
         net: Arc<dyn Dialler>,
         rpc: Box<dyn Listener>,
         http: Option<Box<dyn Listener>>,
+        origin: Instant,
     ) {
-        if let Err(why) = self.run(net, rpc, http).await {
+        if let Err(why) = self.run(net, rpc, http, origin).await {
             self.ended(why);
         }
     }
@@ -254,11 +258,12 @@ impl Machine {
         net: Arc<dyn Dialler>,
         rpc: Box<dyn Listener>,
         http: Option<Box<dyn Listener>>,
+        origin: Instant,
     ) -> Result<(), String> {
-        let booted = Instant::now();
         let dir = PathBuf::from(DIR);
         // Without caches, each read of a flushed record waits for the disk.
-        self.disk.set_memory_bytes(if rand::random() { 16 * 1024 } else { 1 << 30 });
+        let has_caches = self.has_caches.lock().unwrap_or_else(|| !rand::random::<bool>());
+        self.disk.set_memory_bytes(if has_caches { 1 << 30 } else { 16 * 1024 });
         let disk = self.timed_disk();
         let versions = Versions { max: self.max_version().0, ..Versions::CLUSTER };
         let storage = open_as(&disk, &dir, self.id, Some(CLUSTER), versions);
@@ -298,7 +303,7 @@ impl Machine {
             biased;
             why = node.failed() => Err(why),
             () = node.removed() => Err("it was removed".to_owned()),
-            () = self.publish(&node, booted) => Ok(()),
+            () = self.publish(&node, origin) => Ok(()),
             () = self.stop.notified() => {
                 self.hide();
                 if let Some(node) = Arc::into_inner(node) {
@@ -311,12 +316,11 @@ impl Machine {
 
     /// Publishes what the node knows of cluster time, because its clock can only be read on its own
     /// host, and counts its early answers. Never returns.
-    async fn publish(&self, node: &Node, booted: Instant) {
+    async fn publish(&self, node: &Node, origin: Instant) {
         let before = self.early_answers();
         loop {
             self.early_answers.store(before + node.early_answers(), Ordering::Relaxed);
-            // The hosts of `gray` boot once, when the run begins.
-            let at = turmoil::sim_elapsed().unwrap_or_else(|| booted.elapsed());
+            let at = turmoil::sim_elapsed().unwrap_or_else(|| origin.elapsed());
             let leader_time =
                 node.present().map(|(term, ms)| LeaderTime { term, ms, at, speed: self.speed });
             let had_blackout = self.stops.had_blackout();

@@ -7,9 +7,9 @@
 //!     tests/simulate --seeds 1000           # or --minutes 3
 //!     tests/simulate --seed 42 --trace      # repeats one run, and prints each event
 //!     tests/simulate --gray                 # judges the service during a fault: see `gray`
-//!     tests/simulate --pairs                # the same for two faults and overload: see `gray::pairs`
+//!     tests/simulate --liveness             # demands service under sequences of faults: see `gray::liveness`
 //!     tests/simulate --actions              # performs what the cluster approves: see `gray::actions`
-//!     tests/simulate --recovery             # times the return of service: see `gray::recovery`
+//!     tests/simulate --quorum-loss          # times the return of service: see `gray::quorum_loss`
 //!     tests/simulate --locks                # checks locks and semaphores: see `gray::locks`
 //!
 //! # How it works
@@ -125,15 +125,18 @@ struct Variant {
     /// Gives one member a gray fault, and judges the service while it lasts.
     #[arg(long, conflicts_with = "defect", group = "service")]
     gray: bool,
-    /// Draws two faults that leave a majority, with or without overload, and demands service.
-    #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
-    pairs: bool,
+    /// Draws sequences of faults beside a load, and demands recovery and goodput.
+    #[arg(long, alias = "pairs", conflicts_with_all = ["defect", "regions"], group = "service")]
+    liveness: bool,
+    /// Plays these faults and this load instead of drawing them.
+    #[arg(long, requires = "liveness")]
+    script: Option<gray::liveness::Script>,
     /// Draws faults, performs the stops and changes that the cluster approves, and demands service.
     #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
     actions: bool,
     /// Takes the majority from the leader, and demands a commit within a bound.
     #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
-    recovery: bool,
+    quorum_loss: bool,
     /// Runs locks and semaphores, with cancellations, late copies of requests and frozen holders.
     #[arg(long, conflicts_with_all = ["defect", "regions", "service"])]
     locks: bool,
@@ -152,9 +155,11 @@ impl Variant {
         let mut args = vec!["--seed".to_owned(), seed.to_string()];
         args.extend(self.regions.then(|| "--regions".to_owned()));
         args.extend(self.gray.then(|| "--gray".to_owned()));
-        args.extend(self.pairs.then(|| "--pairs".to_owned()));
+        args.extend(self.liveness.then(|| "--liveness".to_owned()));
+        let script = self.script.and_then(|script| script.to_possible_value());
+        args.extend(script.map(|script| format!("--script={}", script.get_name())));
         args.extend(self.actions.then(|| "--actions".to_owned()));
-        args.extend(self.recovery.then(|| "--recovery".to_owned()));
+        args.extend(self.quorum_loss.then(|| "--quorum-loss".to_owned()));
         args.extend(self.locks.then(|| "--locks".to_owned()));
         args.extend((self.slack > 1).then(|| format!("--slack={}", self.slack)));
         args.extend(defect.map(|defect| format!("--defect={}", defect.get_name())));
@@ -197,9 +202,9 @@ fn main() -> ExitCode {
     // Random state that this thread already has does not depend on the seed: run in a new thread.
     let run = match args.variant {
         Variant { gray: true, .. } => gray::run,
-        Variant { pairs: true, .. } => gray::pairs::run,
+        Variant { liveness: true, .. } => gray::liveness::run,
         Variant { actions: true, .. } => gray::actions::run,
-        Variant { recovery: true, .. } => gray::recovery::run,
+        Variant { quorum_loss: true, .. } => gray::quorum_loss::run,
         Variant { locks: true, .. } => gray::locks::run,
         _ => run::run,
     };

@@ -49,15 +49,55 @@ fn approved_actions_keep_the_cluster_serving() {
     are_right(&["--actions", "--from", "0", "--seeds", "12"]);
 }
 
-/// In this seed, the leader has a slow disk and no cache for its log.
+#[track_caller]
+fn script_is_right(script: &str) {
+    are_right(&["--liveness", "--script", script, "--from", "0", "--seeds", "1"]);
+}
+
 #[test]
 fn an_overloaded_leader_that_applies_from_its_disk_loses_no_lease() {
-    are_right(&["--pairs", "--slack", "2", "--from", "73000014", "--seeds", "1"]);
+    script_is_right("overloaded-leader");
+}
+
+#[test]
+fn a_slow_leader_resigns_although_its_predecessor_has_just_resigned() {
+    script_is_right("slow-successor");
+}
+
+#[test]
+fn a_snapshot_that_the_majority_needs_outlasts_stalls_of_its_link() {
+    script_is_right("stalling-snapshot");
+}
+
+#[test]
+fn results_that_fill_the_uplink_of_a_follower_starve_no_other_tenant() {
+    script_is_right("slow-uplink");
+}
+
+#[test]
+fn goodput_is_the_same_if_the_disks_slow_down_under_load() {
+    script_is_right("disks-slow-down");
+}
+
+#[test]
+fn goodput_holds_if_all_links_are_slow() {
+    script_is_right("slow-links");
+}
+
+#[test]
+fn a_flood_of_heartbeats_uses_the_capacity() {
+    script_is_right("heartbeat-flood");
+}
+
+#[test]
+#[ignore = "takes minutes: jepsen/matrix runs it"]
+fn many_seeds_with_sequences_of_faults_are_live() {
+    are_right(&["--liveness", "--from", "0", "--seeds", "150"]);
 }
 
 #[test]
 fn service_returns_after_the_leader_has_lost_its_majority() {
-    are_right(&["--recovery", "--from", "0", "--seeds", "12"]);
+    are_right(&["--quorum-loss", "--from", "0", "--seeds", "12"]);
 }
 
 #[test]

@@ -96,6 +96,7 @@ impl Autopilot {
                 log_changes(&before, &decision.verdict);
                 space = decision.space;
                 *members.topology.lock() = decision.topology;
+                members.proposer.set_sync(decision.verdict.quorum_sync().unwrap_or_default());
                 board.publish(decision.verdict);
                 let resigns = matches!(action, Some(Action::Resign(_)));
                 if resigns {
@@ -118,6 +119,7 @@ impl Autopilot {
             self.disk_full.store(own.is_full() || space.is_exhausted, Ordering::Relaxed);
             members.dialler.streams.pause(space.paused.clone());
             self.judge_quorum();
+            members.proposer.set_cautious(board.suspects_network());
             *board.space.lock() = space;
             members.dialler.elections.set_yielding(own.is_damaged || board.should_yield());
             late = longest_stall(board.round).await;

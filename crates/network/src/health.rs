@@ -148,6 +148,14 @@ impl Verdict {
         self.is_majority(self.voters().filter(|(_, it)| it.condition != Condition::Silent).count())
     }
 
+    /// The sync time of the slowest disk in the fastest majority. None if no majority has reported.
+    pub(crate) fn quorum_sync(&self) -> Option<Duration> {
+        let reports = self.voters().filter_map(|(_, voter)| voter.observed.report);
+        let mut syncs: Vec<_> = reports.map(|report| report.sync).collect();
+        syncs.sort_unstable();
+        syncs.get(self.voters().count() / 2).copied()
+    }
+
     fn voters(&self) -> impl Iterator<Item = (u64, &Assessment)> + Clone {
         self.members.iter().filter(|(_, it)| it.observed.is_voter).map(|(id, it)| (*id, it))
     }

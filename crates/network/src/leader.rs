@@ -12,6 +12,7 @@
 //! - [`LeaderService`] returns `NotProposed` only if it is certain that nothing
 //!   was proposed. So it is safe to send the request to another node.
 
+mod admit;
 mod answer;
 mod batch;
 pub(crate) mod caller;

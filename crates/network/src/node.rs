@@ -170,7 +170,7 @@ impl Node {
         node.spawn_upkeep();
         node.spawn_for_regions(measured);
         let ports = [(); 2].map(|()| Port::new(core.config.places));
-        node.spawn(revocations::run(Arc::clone(&shared.router.leader), ports.clone()));
+        node.spawn(revocations::run(Arc::clone(&shared.router), ports.clone()));
         let [rpc_port, http_port] = ports;
         node.tasks.spawn(rpc::listen(rpc, rpc_port, Arc::clone(&service), node.cancel.clone()));
         if let Some(http) = http {

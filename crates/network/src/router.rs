@@ -31,11 +31,15 @@ use tenure_api::extension::Detail;
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::{Cause, NodeAddress, Refusal};
 use tenure_state_machine::Via;
+use tenure_storage::StateStore;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::leader::LeaderService;
+use crate::leader::gate::Gate;
+use crate::leader::load::Loader;
+use crate::leader::waiters::Waiters;
 use crate::local_replay::bound::Bound;
 use crate::membership::changes::Members;
 use crate::raft::roles::Roles;
@@ -51,6 +55,10 @@ use crate::router::oversized::ResultLimits;
 #[derive(Debug)]
 pub(crate) struct Router {
     pub(crate) leader: Arc<LeaderService>,
+    pub(crate) state: StateStore,
+    pub(crate) gate: Arc<Gate>,
+    pub(crate) loader: Loader,
+    pub(crate) waiters: Arc<Waiters>,
     pub(crate) bound: Arc<Bound>,
     pub(crate) members: Members,
     pub(crate) forwarder: Forwarder,
@@ -127,6 +135,6 @@ impl Router {
 
     /// Whether this node leads but no majority answers it. Until one does, it decides nothing.
     fn is_stuck(&self) -> bool {
-        self.leader.proposer.is_stuck()
+        self.members.proposer.is_stuck()
     }
 }

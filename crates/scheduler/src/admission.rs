@@ -3,8 +3,6 @@
 //! Classes go in order of priority, but each earns credit for a tenth of all that is sent, and a class
 //! with credit goes first. Within a class, tenants get equal shares.
 
-mod fair_queue;
-
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
@@ -12,7 +10,7 @@ use tenure_state_machine::access::CredentialId;
 use tenure_state_machine::limits::ENTRY_BYTES;
 use tenure_state_machine::{Command, Transition};
 
-use self::fair_queue::FairQueue;
+use crate::fair_queue::FairQueue;
 use crate::proposal::Proposal;
 
 /// A class is guaranteed one part in this many of the capacity.
@@ -22,7 +20,7 @@ const SWEEPS: u32 = 16;
 
 /// The priority of a proposal, highest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Class {
+pub(crate) enum Class {
     Extend,
     /// Ticks, purges and operator commands.
     Control,
@@ -33,7 +31,7 @@ enum Class {
 
 impl Class {
     /// A batch has the lowest priority of its commands.
-    fn of(commands: &[Command]) -> Self {
+    pub(crate) fn of(commands: &[Command]) -> Self {
         let class = |command: &Command| match command {
             _ if command.acquire().is_some() => Self::Acquire,
             Command::Extend(_) => Self::Extend,
@@ -49,7 +47,7 @@ impl Class {
 
 /// Who is charged for a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Tenant {
+pub(crate) enum Tenant {
     Credential(CredentialId),
     /// Without a credential: a hash of the first record's scope.
     Scope(u64),
@@ -58,12 +56,12 @@ enum Tenant {
 }
 
 impl Tenant {
-    fn of<R>(proposal: &Proposal<R>) -> Self {
+    pub(crate) fn of(credential: Option<CredentialId>, commands: &[Command]) -> Self {
         let scope = || {
-            let name = proposal.commands.iter().flat_map(Command::names).next()?;
+            let name = commands.iter().flat_map(Command::names).next()?;
             Some(Self::Scope(BuildHasherDefault::<DefaultHasher>::new().hash_one(name.scope())))
         };
-        proposal.credential.map(Self::Credential).or_else(scope).unwrap_or(Self::Cluster)
+        credential.map(Self::Credential).or_else(scope).unwrap_or(Self::Cluster)
     }
 }
 
@@ -71,6 +69,7 @@ impl Tenant {
 struct Queued<R> {
     proposal: Proposal<R>,
     overdue_at: Duration,
+    deadline: Duration,
     /// [`Admission::sent`] when it was queued.
     sent_before: usize,
 }
@@ -118,17 +117,26 @@ impl<R> Admission<R> {
         }
     }
 
-    pub(crate) fn push(&mut self, proposal: Proposal<R>, at: Duration) {
-        let (class, tenant) = (Class::of(&proposal.commands), Tenant::of(&proposal));
-        let queued = Queued { proposal, overdue_at: at + self.max_delay, sent_before: self.sent };
+    /// A commit after `deadline` is of no use to the proposal's caller.
+    pub(crate) fn push(&mut self, proposal: Proposal<R>, at: Duration, deadline: Duration) {
+        let class = Class::of(&proposal.commands);
+        let tenant = Tenant::of(proposal.credential, &proposal.commands);
+        let overdue_at = at + self.max_delay;
+        let queued = Queued { proposal, overdue_at, deadline, sent_before: self.sent };
         self.class(class).queue.push(tenant, queued.proposal.weight(), queued);
     }
 
     /// Takes the next proposal, if it weighs no more than `room`. Nothing overtakes one that does.
-    pub(crate) fn pop(&mut self, room: usize, now: Duration) -> Option<Proposal<R>> {
+    /// An entry that is sent `now` probably commits before `committed`.
+    pub(crate) fn pop(
+        &mut self,
+        room: usize,
+        now: Duration,
+        committed: Duration,
+    ) -> Option<Proposal<R>> {
         let [.., ends, _] = &self.classes;
         // More leases would only add to the results that this tenant cannot store.
-        let is_behind = |tenant| ends.queue.first(tenant).is_some_and(|it| it.overdue_at <= now);
+        let is_behind = |tenant| ends.queue.oldest(tenant).is_some_and(|it| it.overdue_at <= now);
         let mut waiting = self.classes.iter().filter(|it| !it.queue.is_empty());
         let highest = waiting.next()?;
         let guaranteed = waiting.filter(|it| it.paid_until < self.sent).find_map(|it| {
@@ -138,7 +146,7 @@ impl<R> Admission<R> {
         let by_priority = || Some((highest.class, highest.queue.next_turn(|_| true)?));
         let ((class, turn), sent) = (guaranteed.or_else(by_priority)?, self.sent);
         let class = self.class(class);
-        let (weight, queued) = class.queue.pop(turn, room)?;
+        let (weight, queued) = class.queue.pop(turn, room, |it| it.deadline < committed)?;
         // A class neither saves up the credit of more than one entry, nor owes for more than one proposal.
         let paid = class.paid_until.clamp(sent.saturating_sub(ENTRY_BYTES), sent);
         class.paid_until = paid + weight * PARTS;

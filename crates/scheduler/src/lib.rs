@@ -5,7 +5,8 @@
 //!
 //! Like the state machine, it has no task, lock, clock or disk. The node's *shell* reports events to a
 //! [`Scheduler`], and carries out what [`Scheduler::ready`] and [`Waiters::woken`] return. Times are
-//! durations since any fixed moment. [`plan`] decides whether a command needs the log at all.
+//! durations since any fixed moment. [`plan`] decides whether a command needs the log at all, and
+//! [`Waiters::step`] what a waiting acquire does next. [`Forwards`] is the queue of a follower.
 //!
 //! # Invariants
 //!
@@ -13,6 +14,8 @@
 //! - **Claimed first.** A proposal enters the log only if its [`Precondition`] holds in the entry's
 //!   term, and the shell has claimed it for its caller.
 //! - **No starvation.** Heartbeats go first, and each lower class gets a tenth of the capacity.
+//! - **No wasted capacity.** A proposal that would commit after its deadline yields to its tenant's
+//!   newer ones. It stays queued while its caller waits.
 //! - **Bounded window.** Entries in flight are bounded in number, and in bytes by the commit delay.
 //! - **Arrival order.** Waiters with the same limit get their turns in order of arrival. A position
 //!   belongs to an attempt, and outlasts its request by a few seconds.
@@ -26,6 +29,8 @@
 //! - **One copy of a result.** A resend of a large complete waits for the first copy.
 
 mod admission;
+mod fair_queue;
+mod forwards;
 mod pacing;
 mod plan;
 mod proposal;
@@ -37,9 +42,13 @@ mod waiters;
 mod window;
 mod withdrawals;
 
+pub use forwards::Forwards;
 pub use pacing::Wait;
 pub use plan::{Plan, needs_record, plan};
 pub use proposal::{Precondition, Proposal, Rejection, Reservation, WatchId};
-pub use scheduler::{Entry, InFlight, Next, Ready, Scheduler, Shell};
+pub use scheduler::{Entry, InFlight, Next, Ready, Requester, Scheduler, Shell};
+pub use waiters::step::{
+    After, Ending, Look, Moment, Slots, Step, Waiter, held_by, lease_until_ms,
+};
 pub use waiters::{AcquirerId, Turn, Waiters, Watcher, WatcherId};
 pub use withdrawals::FreshTokens;

@@ -56,8 +56,12 @@ impl<R> Proposal<R> {
     /// How much of an entry it takes: its size in bytes, but at least a minimum per command.
     #[must_use]
     pub fn weight(&self) -> usize {
-        bytes(&self.commands).max(self.commands.len() * COMMAND_WEIGHT)
+        weight(&self.commands)
     }
+}
+
+pub(crate) fn weight(commands: &[Command]) -> usize {
+    bytes(commands).max(commands.len() * COMMAND_WEIGHT)
 }
 
 pub(crate) fn bytes(commands: &[Command]) -> usize {

@@ -10,25 +10,30 @@ use crate::admission::Admission;
 use crate::pacing::{Pacing, Wait};
 use crate::proposal::{
     COMMAND_WEIGHT, Precondition, Proposal, Rejection, Reservation, WatchId, bytes, large_complete,
+    weight,
 };
 use crate::waiters::Waiters;
 use crate::window::{Sent, Window};
 use crate::withdrawals::Withdrawals;
 
 /// What the scheduler asks about a request. Its caller can give up at any moment, on another thread.
-pub trait Shell<R> {
+pub trait Shell<R, W> {
+    /// When the caller stops waiting, at the latest.
+    fn deadline(&self, request: &R) -> Duration;
     /// Whether the caller still waits.
     fn is_waiting(&self, request: &R) -> bool;
     /// Whether the proposal may enter the log. After `true` it does, so its caller can no longer be
     /// refused.
     fn claim(&self, proposal: &Proposal<R>) -> bool;
+    /// Whether this acquire of a sleeping waiter may enter the log.
+    fn may_hand_over(&self, waiter: &W, acquire: &Command) -> bool;
 }
 
 /// The scheduler of one node. `R` is a request of the shell, and `W` is its handle to wake a waiter.
 #[derive(Debug)]
 pub struct Scheduler<R, W> {
     /// The requests that wait for a record.
-    pub waiters: Waiters<R, W>,
+    pub waiters: Waiters<W>,
     admission: Admission<R>,
     window: Window,
     pacing: Pacing,
@@ -44,31 +49,40 @@ pub struct Scheduler<R, W> {
 /// What the shell must do now.
 #[derive(Debug)]
 #[must_use]
-pub struct Ready<R> {
+pub struct Ready<R, W> {
     /// Respond to these.
     pub rejected: Vec<(Proposal<R>, Rejection)>,
     /// What to do after responding to `rejected`, before asking again.
-    pub next: Next<R>,
+    pub next: Next<R, W>,
 }
 
 /// The next step of the log.
 #[derive(Debug)]
-pub enum Next<R> {
+pub enum Next<R, W> {
     /// Append this entry, in the term for which it was made.
-    Send(Entry<R>),
+    Send(Entry<R, W>),
     /// No entry is due.
     Wait(Wait),
 }
 
 /// The contents of a log entry.
 #[derive(Debug)]
-pub struct Entry<R> {
+pub struct Entry<R, W> {
     /// In log order.
     pub commands: Vec<Command>,
     /// In the same order, each with its number of commands.
-    pub requests: Vec<(usize, R)>,
+    pub requests: Vec<(usize, Requester<R, W>)>,
     /// For [`Scheduler::finish`].
     pub in_flight: InFlight,
+}
+
+/// Who gets the answers to some commands of an entry.
+#[derive(Debug)]
+pub enum Requester<R, W> {
+    /// The request of a proposal.
+    Request(R),
+    /// A waiter whose acquire follows a release. Its next look is [`Look::HandedOver`](crate::Look).
+    Handover(W),
 }
 
 /// What an entry holds until it is applied or has failed.
@@ -85,15 +99,16 @@ struct Held {
 }
 
 /// An entry that is being filled.
-struct Draft<R> {
+struct Draft<R, W> {
     term: u64,
     commands: Vec<Command>,
-    requests: Vec<(usize, R)>,
+    requests: Vec<(usize, Requester<R, W>)>,
     weight: usize,
+    bytes: usize,
     held: Held,
 }
 
-impl<R> Draft<R> {
+impl<R, W> Draft<R, W> {
     fn room(&self) -> usize {
         if self.requests.is_empty() { usize::MAX } else { ENTRY_BYTES.saturating_sub(self.weight) }
     }
@@ -123,7 +138,8 @@ impl<R, W: Clone> Scheduler<R, W> {
     }
 
     /// Queues a proposal that has arrived at this time.
-    pub fn submit(&mut self, proposal: Proposal<R>, at: Duration, shell: &impl Shell<R>) {
+    pub fn submit(&mut self, proposal: Proposal<R>, at: Duration, shell: &impl Shell<R, W>) {
+        let mut deadline = shell.deadline(&proposal.request);
         if let Some(key) = resend_key(&proposal) {
             if let Some(resends) = self.resends.get_mut(&key) {
                 // No memory budget covers a resend whose caller has left.
@@ -132,8 +148,10 @@ impl<R, W: Clone> Scheduler<R, W> {
                 return resends.push(proposal);
             }
             self.resends.insert(key, Vec::new());
+            // A late commit answers its resend.
+            deadline = Duration::MAX;
         }
-        self.admission.push(proposal, at);
+        self.admission.push(proposal, at, deadline);
     }
 
     /// Gives an attempt no turn, and makes its acquires too late unless they are in an entry already.
@@ -162,6 +180,17 @@ impl<R, W: Clone> Scheduler<R, W> {
         self.window.set_round_trip(round_trip);
     }
 
+    /// Sizes the window for disks that need this long for a sync: the slowest of the fastest majority.
+    pub fn set_sync(&mut self, sync: Duration) {
+        self.window.set_sync(sync);
+    }
+
+    /// Lets a burst begin with few bytes in flight. A new leader meets its predecessor's backlog at once,
+    /// before it has measured its links.
+    pub fn set_cautious(&mut self, is_cautious: bool) {
+        self.window.set_cautious(is_cautious);
+    }
+
     /// Whether more is queued than a whole window takes.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
@@ -183,7 +212,12 @@ impl<R, W: Clone> Scheduler<R, W> {
     }
 
     /// The next step. `term` is that in which this node can stamp an entry now, if there is one.
-    pub fn ready(&mut self, term: Option<u64>, now: Duration, shell: &impl Shell<R>) -> Ready<R> {
+    pub fn ready(
+        &mut self,
+        term: Option<u64>,
+        now: Duration,
+        shell: &impl Shell<R, W>,
+    ) -> Ready<R, W> {
         let next = loop {
             if self.admission.is_empty() {
                 break Next::Wait(Wait { until: None, weight: Some(0) });
@@ -217,12 +251,12 @@ impl<R, W: Clone> Scheduler<R, W> {
     }
 
     fn reject_queued(&mut self) {
-        while let Some(proposal) = self.admission.pop(usize::MAX, Duration::ZERO) {
+        while let Some(proposal) = self.admission.pop(usize::MAX, Duration::ZERO, Duration::ZERO) {
             self.reject_with_resends(proposal, Rejection::Outdated);
         }
     }
 
-    fn shed(&mut self, now: Duration, shell: &impl Shell<R>) {
+    fn shed(&mut self, now: Duration, shell: &impl Shell<R, W>) {
         let is_wanted = |proposal: &Proposal<R>| {
             let resends = resend_key(proposal).and_then(|key| self.resends.get(&key));
             resends.into_iter().flatten().chain([proposal]).any(|it| shell.is_waiting(&it.request))
@@ -233,11 +267,21 @@ impl<R, W: Clone> Scheduler<R, W> {
     }
 
     /// Takes proposals from the queue until an entry is full. None if all of them were rejected.
-    fn gather(&mut self, term: u64, now: Duration, shell: &impl Shell<R>) -> Option<Entry<R>> {
+    fn gather(
+        &mut self,
+        term: u64,
+        now: Duration,
+        shell: &impl Shell<R, W>,
+    ) -> Option<Entry<R, W>> {
         let expected = self.admission.weight().min(ENTRY_BYTES) / COMMAND_WEIGHT;
         let (commands, requests) = (Vec::with_capacity(expected), Vec::with_capacity(expected));
-        let mut draft = Draft { term, commands, requests, weight: 0, held: Held::default() };
-        while let Some(proposal) = self.admission.pop(draft.room(), now) {
+        let mut draft =
+            Draft { term, commands, requests, weight: 0, bytes: 0, held: Held::default() };
+        let committed = now + self.window.expected_delay();
+        let max_bytes = self.window.begin_entry(now);
+        while draft.bytes < max_bytes
+            && let Some(proposal) = self.admission.pop(draft.room(), now, committed)
+        {
             let (first, before) = (draft.commands.len(), draft.weight);
             match resend_key(&proposal) {
                 Some(key) => self.add_one_copy(&mut draft, key, proposal, shell),
@@ -245,14 +289,10 @@ impl<R, W: Clone> Scheduler<R, W> {
             }
             draft.held.dequeued_weight += draft.weight - before;
             for index in first..draft.commands.len() {
-                if let Some(Command::Release(it) | Command::Abandon(it)) = draft.commands.get(index)
-                    && let Some(next) = self.waiters.hand_over(&it.name)
-                {
-                    self.add(&mut draft, next, shell);
-                }
+                self.hand_over(&mut draft, index, shell);
             }
         }
-        let Draft { mut commands, requests, weight, held, .. } = draft;
+        let Draft { mut commands, requests, weight, bytes, held, .. } = draft;
         if requests.is_empty() {
             return None;
         }
@@ -261,17 +301,34 @@ impl<R, W: Clone> Scheduler<R, W> {
         // batches would halve the throughput.
         let is_cut = !self.admission.is_empty();
         let share = if is_cut { weight.clamp(COMMAND_WEIGHT, ENTRY_BYTES) } else { ENTRY_BYTES };
-        let in_flight = InFlight(self.window.send(share, bytes(&commands), now), held);
+        let in_flight = InFlight(self.window.send(share, bytes, now), held);
         Some(Entry { commands, requests, in_flight })
+    }
+
+    /// If the command at `index` frees a slot, adds the acquire of the waiter whose turn it is.
+    fn hand_over(&mut self, draft: &mut Draft<R, W>, index: usize, shell: &impl Shell<R, W>) {
+        let Some(Command::Release(end) | Command::Abandon(end)) = draft.commands.get(index) else {
+            return;
+        };
+        let is_allowed = |waiter: &W, acquire: &Command| {
+            weight(std::slice::from_ref(acquire)) <= draft.room()
+                && shell.may_hand_over(waiter, acquire)
+        };
+        if let Some((waiter, acquire, reservation)) =
+            self.waiters.hand_over(&end.name, draft.term, is_allowed)
+        {
+            draft.held.reservations.push(reservation);
+            self.append(draft, vec![acquire], Requester::Handover(waiter));
+        }
     }
 
     /// If the caller of a complete has left, its newest resend takes its turn.
     fn add_one_copy(
         &mut self,
-        draft: &mut Draft<R>,
+        draft: &mut Draft<R, W>,
         key: (Name, Token),
         mut copy: Proposal<R>,
-        shell: &impl Shell<R>,
+        shell: &impl Shell<R, W>,
     ) {
         while !self.add(draft, copy, shell) {
             match self.resends.get_mut(&key).and_then(Vec::pop) {
@@ -283,26 +340,38 @@ impl<R, W: Clone> Scheduler<R, W> {
     }
 
     /// Adds a proposal to the entry, or rejects it and returns false.
-    fn add(&mut self, draft: &mut Draft<R>, proposal: Proposal<R>, shell: &impl Shell<R>) -> bool {
+    fn add(
+        &mut self,
+        draft: &mut Draft<R, W>,
+        proposal: Proposal<R>,
+        shell: &impl Shell<R, W>,
+    ) -> bool {
         let holds_in = match &proposal.precondition {
             None => Some(draft.term),
             Some(Precondition::Reserved(reservation)) => Some(reservation.term),
             Some(Precondition::Untouched(watch)) => self.watches.get(watch).map(|(_, term)| *term),
         };
-        let weight = proposal.weight();
-        if holds_in != Some(draft.term) || weight > draft.room() || !shell.claim(&proposal) {
+        if holds_in != Some(draft.term)
+            || proposal.weight() > draft.room()
+            || !shell.claim(&proposal)
+        {
             self.reject(proposal, Rejection::Outdated);
             return false;
         }
         let Proposal { commands, precondition, request, .. } = proposal;
-        self.watches.retain(|_, (name, _)| !commands.iter().any(|it| it.names().contains(name)));
         if let Some(Precondition::Reserved(reservation)) = precondition {
             draft.held.reservations.push(reservation);
         }
-        draft.weight += weight;
-        draft.requests.push((commands.len(), request));
-        draft.commands.extend(commands);
+        self.append(draft, commands, Requester::Request(request));
         true
+    }
+
+    fn append(&mut self, draft: &mut Draft<R, W>, commands: Vec<Command>, by: Requester<R, W>) {
+        self.watches.retain(|_, (name, _)| !commands.iter().any(|it| it.names().contains(name)));
+        draft.weight += weight(&commands);
+        draft.bytes += bytes(&commands);
+        draft.requests.push((commands.len(), by));
+        draft.commands.extend(commands);
     }
 
     fn reject(&mut self, mut proposal: Proposal<R>, why: Rejection) {

@@ -2,8 +2,10 @@
 
 mod admission;
 mod flow;
+mod forwards;
 mod plan;
 mod random;
+mod step;
 mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -75,13 +77,26 @@ impl Records {
     fn get(&mut self, name: &Name) -> Option<Record> {
         self.1.get(name).unwrap().as_deref().cloned()
     }
+
+    /// The first slots of the record "a".
+    fn slots(&mut self, count: u8) -> Vec<Option<Arc<Record>>> {
+        (0..count).map(|slot| self.get(&name("a").slot(slot)).map(Arc::new)).collect()
+    }
 }
 
-/// The requests whose callers have left.
+/// The requests whose callers have left, and the deadlines of those that have one.
 #[derive(Default)]
-struct Left(BTreeSet<u64>);
+struct Left(BTreeSet<u64>, BTreeMap<u64, Duration>);
 
-impl Shell<u64> for Left {
+impl Shell<u64, u64> for Left {
+    fn deadline(&self, request: &u64) -> Duration {
+        self.1.get(request).copied().unwrap_or(Duration::MAX)
+    }
+
+    fn may_hand_over(&self, _: &u64, _: &Command) -> bool {
+        true
+    }
+
     fn is_waiting(&self, request: &u64) -> bool {
         !self.0.contains(request)
     }
@@ -91,13 +106,18 @@ impl Shell<u64> for Left {
     }
 }
 
+/// The slots at the cluster time `ms`.
+fn slots_at(records: &[Option<Arc<Record>>], term: u64, ms: u64) -> Slots<'_, Arc<Record>> {
+    Slots { records, applied: Moment { term, ms }, present: Moment { term, ms } }
+}
+
 struct Leader {
     scheduler: Scheduler<u64, u64>,
     left: Left,
     term: Option<u64>,
     now: Duration,
     last_request: u64,
-    in_flight: VecDeque<Entry<u64>>,
+    in_flight: VecDeque<Entry<u64, u64>>,
     rejected: Vec<(u64, Rejection)>,
 }
 
@@ -120,14 +140,17 @@ impl Leader {
         self.last_request
     }
 
-    /// Sends an entry if one is due, and returns its requests.
+    /// Sends an entry if one is due, and returns its requests and the waiters of its handovers.
     fn send(&mut self) -> Result<Vec<u64>, Wait> {
         let Ready { rejected, next } = self.scheduler.ready(self.term, self.now, &self.left);
         self.rejected.extend(rejected.into_iter().map(|(it, why)| (it.request, why)));
         match next {
             Next::Wait(wait) => Err(wait),
             Next::Send(entry) => {
-                let requests = entry.requests.iter().map(|(_, request)| *request).collect();
+                let numbers = entry.requests.iter();
+                let requests = numbers
+                    .map(|(_, Requester::Request(it) | Requester::Handover(it))| *it)
+                    .collect();
                 self.in_flight.push_back(entry);
                 Ok(requests)
             }
@@ -153,6 +176,13 @@ impl Leader {
     fn drain(&mut self) -> String {
         let entries = std::iter::from_fn(|| self.flush().map(|_| self.commit()));
         entries.flatten().map(|it| it.names()[0].scope().to_owned()).collect()
+    }
+
+    /// Adds a waiter for the record "a". Its handle is the number of its attempt.
+    fn waiter(&mut self, number: u64, limit: u16) -> Waiter {
+        let acquire = attempt("a", number);
+        let id = self.scheduler.waiters.join(&acquire, limit, number, 0, self.now);
+        Waiter::new(id, acquire, Moment { term: 1, ms: 0 }, false)
     }
 
     fn woken(&mut self) -> Vec<u64> {

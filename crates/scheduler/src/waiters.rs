@@ -4,15 +4,16 @@
 //! A waiter must read the record after it has joined, so that it misses no change.
 
 mod line;
+pub(crate) mod step;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use tenure_state_machine::{Acquire, Attempt, Command, Name, Record, State, Token, time};
 
 use self::line::{Acquirer, Line, Rank};
 pub use self::line::{Turn, Watcher};
-use crate::proposal::{Precondition, Proposal, Reservation};
+use crate::proposal::Reservation;
 use crate::recent::Recent;
 
 /// How long an attempt keeps its position without a request.
@@ -22,10 +23,12 @@ const KEPT_POSITIONS: usize = 16_384;
 
 /// All waiters of one node.
 #[derive(Debug)]
-pub struct Waiters<R, W> {
+pub struct Waiters<W> {
     /// By the name of the first slot.
-    lines: HashMap<Name, Line<R, W>>,
+    lines: HashMap<Name, Line<W>>,
     kept: Recent<(Name, Attempt), u64>,
+    /// The slots that were handed over to requests that have not looked since, by their serial numbers.
+    handed_over: BTreeMap<u64, u8>,
     last_serial: u64,
     count: usize,
     woken: Vec<W>,
@@ -43,10 +46,16 @@ pub struct AcquirerId {
 #[derive(Debug)]
 pub struct WatcherId(Name, (Watcher, u64));
 
-impl<R, W: Clone> Waiters<R, W> {
+impl<W: Clone> Waiters<W> {
     pub(crate) fn new() -> Self {
-        let kept = Recent::new(KEPT, KEPT_POSITIONS);
-        Self { lines: HashMap::new(), kept, last_serial: 0, count: 0, woken: Vec::new() }
+        Self {
+            lines: HashMap::new(),
+            kept: Recent::new(KEPT, KEPT_POSITIONS),
+            handed_over: BTreeMap::new(),
+            last_serial: 0,
+            count: 0,
+            woken: Vec::new(),
+        }
     }
 
     /// The number of acquirers and watchers.
@@ -88,13 +97,21 @@ impl<R, W: Clone> Waiters<R, W> {
         self.count += usize::from(superseded.is_none());
         let kept = || self.kept.remove(&(name.clone(), acquire.attempt.clone()), now);
         let rank = Rank { limit, position: superseded.or_else(kept).unwrap_or(serial) };
-        let (acquire, is_dismissed, standby) = (acquire.clone(), false, None);
-        line.insert(rank, Acquirer { acquire, serial, arrived_ms, is_dismissed, standby, handle });
+        let acquirer = Acquirer {
+            acquire: acquire.clone(),
+            serial,
+            arrived_ms,
+            is_dismissed: false,
+            sleeps_in: None,
+            handle,
+        };
+        line.insert(rank, acquirer);
         AcquirerId { name, rank, serial }
     }
 
     /// Removes an acquirer. If its attempt `may_return`, that keeps its position for a while.
-    pub fn leave(&mut self, id: &AcquirerId, may_return: bool, now: Duration) {
+    pub(crate) fn leave(&mut self, id: &AcquirerId, may_return: bool, now: Duration) {
+        self.handed_over.remove(&id.serial);
         let Some(left) = self.with_own(id, |line, woken| line.remove(id.rank, woken)) else {
             return;
         };
@@ -105,13 +122,13 @@ impl<R, W: Clone> Waiters<R, W> {
     }
 
     /// Where an acquirer stands.
-    pub fn turn(&mut self, id: &AcquirerId) -> Turn {
+    pub(crate) fn turn(&mut self, id: &AcquirerId) -> Turn {
         self.with_own(id, |line, _| Some(line.turn(id.rank))).unwrap_or(Turn::Superseded)
     }
 
     /// Reserves the first of the `free` slots for which it is this acquirer's turn. The slots were read in
     /// `term`. An urgent acquirer does not wait for its turn, and lets the log decide a race.
-    pub fn reserve(
+    pub(crate) fn reserve(
         &mut self,
         id: &AcquirerId,
         free: &[u8],
@@ -126,15 +143,13 @@ impl<R, W: Clone> Waiters<R, W> {
         })
     }
 
-    /// Lets the next release take this acquire along as `request`, or ends that with None. The attempt
-    /// must hold no slot in the given term.
-    pub fn stand_by(&mut self, id: &AcquirerId, request: Option<(R, u64)>) {
-        self.with_own(id, |line, _| line.get_mut(id.rank).map(|it| it.standby = request));
+    fn set_sleeping(&mut self, id: &AcquirerId, term: Option<u64>) {
+        self.with_own(id, |line, _| line.get_mut(id.rank).map(|it| it.sleeps_in = term));
     }
 
     /// If the lease of this record has run out, its holder may be frozen. That holder's other waiters
     /// must then send their requests again before they get a turn, unless nobody else waits.
-    pub fn suspect_holder_of(&mut self, name: &Name, record: &Record, now_ms: u64) {
+    pub(crate) fn suspect_holder_of(&mut self, name: &Name, record: &Record, now_ms: u64) {
         let State::InProgress { lease_until_ms, .. } = record.state else { return };
         // An abandoned lease ends where it began, and its holder was alive.
         let has_run_out =
@@ -147,7 +162,7 @@ impl<R, W: Clone> Waiters<R, W> {
     }
 
     /// Starts to wake all acquirers of this record, because `token` has completed it.
-    pub fn share(&mut self, name: &Name, token: Token) {
+    pub(crate) fn share(&mut self, name: &Name, token: Token) {
         self.with(name, |line, woken| line.share(token, woken));
     }
 
@@ -186,24 +201,32 @@ impl<R, W: Clone> Waiters<R, W> {
         self.with(&name.slot(0), |line, woken| line.unreserve(attempt, woken));
     }
 
-    /// The acquire that should follow the release of this slot.
-    pub(crate) fn hand_over(&mut self, slot: &Name) -> Option<Proposal<R>> {
+    /// Reserves a slot that is being released in `term` for the next waiter, if that sleeps and its
+    /// acquire `is_allowed`. Returns the acquire, too.
+    pub(crate) fn hand_over(
+        &mut self,
+        slot: &Name,
+        term: u64,
+        is_allowed: impl FnOnce(&W, &Command) -> bool,
+    ) -> Option<(W, Command, Reservation)> {
         let line = self.lines.get_mut(&slot.slot(0))?;
         if line.watchers.keys().next().is_some_and(|(kind, _)| *kind == Watcher::OfState) {
             return None;
         }
         let rank = line.next_for(slot.slot_number())?;
-        let next = line.get_mut(rank)?;
-        let (request, term) = next.standby.take()?;
-        let commands =
-            vec![Command::Acquire(Acquire { name: slot.clone(), ..next.acquire.clone() })];
-        let precondition = line.reserve(rank, slot.slot_number(), term).map(Precondition::Reserved);
-        Some(Proposal { commands, credential: None, precondition, request })
+        let next = line.get_mut(rank).filter(|next| next.sleeps_in == Some(term))?;
+        let acquire = Command::Acquire(Acquire { name: slot.clone(), ..next.acquire.clone() });
+        if !is_allowed(&next.handle, &acquire) {
+            return None;
+        }
+        next.sleeps_in = None;
+        self.handed_over.insert(next.serial, slot.slot_number());
+        Some((next.handle.clone(), acquire, line.reserve(rank, slot.slot_number(), term)?))
     }
 
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
-        self.lines.is_empty()
+        self.lines.is_empty() && self.handed_over.is_empty()
     }
 
     fn next_serial(&mut self) -> u64 {
@@ -215,7 +238,7 @@ impl<R, W: Clone> Waiters<R, W> {
     fn with<T>(
         &mut self,
         name: &Name,
-        change: impl FnOnce(&mut Line<R, W>, &mut Vec<W>) -> T,
+        change: impl FnOnce(&mut Line<W>, &mut Vec<W>) -> T,
     ) -> Option<T> {
         let line = self.lines.get_mut(name)?;
         let result = change(line, &mut self.woken);
@@ -229,7 +252,7 @@ impl<R, W: Clone> Waiters<R, W> {
     fn with_own<T>(
         &mut self,
         id: &AcquirerId,
-        change: impl FnOnce(&mut Line<R, W>, &mut Vec<W>) -> Option<T>,
+        change: impl FnOnce(&mut Line<W>, &mut Vec<W>) -> Option<T>,
     ) -> Option<T> {
         self.with(&id.name, |line, woken| {
             line.get_mut(id.rank).filter(|it| it.serial == id.serial)?;

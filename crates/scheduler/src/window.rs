@@ -15,12 +15,21 @@ const MAX_ENTRIES: usize = 64;
 const ENTRY_INTERVAL: Duration = Duration::from_millis(2);
 /// The byte limit at the start of a burst.
 const INITIAL_BYTES: usize = 2 * ENTRY_BYTES;
+/// Replaces [`INITIAL_BYTES`] while the network is in doubt. Each commit multiplies it if the links are fast.
+const CAUTIOUS_BYTES: usize = ENTRY_BYTES / 32;
 /// A measured limit lasts this long. The links may be slower at the next burst.
 const MEASURED_FOR: Duration = Duration::from_secs(10);
 /// With no more than this in flight, a commit's delay is that of the disks and the distance alone.
-const FEW_BYTES: usize = ENTRY_BYTES / 16;
+const FEW_BYTES: usize = ENTRY_BYTES / 64;
+/// The lowest byte limit. A window that has shrunk because its base delay is outdated measures it again.
+const MIN_BYTES: usize = FEW_BYTES / 2;
 /// The target delay is this much longer than two commits of a few bytes.
 const QUEUEING: Duration = Duration::from_millis(250);
+/// A reported sync time counts up to this much. A disk that is limited by its throughput reports a longer
+/// time for a larger window, which would then grow without a bound.
+const MAX_SYNC: Duration = Duration::from_millis(500);
+/// With each commit, the longest recent delay falls by one part in this many.
+const DECAY: u32 = 32;
 /// If all entries are in flight and none finishes for this long, no majority responds.
 const STUCK: Duration = Duration::from_secs(1);
 /// Replaces [`STUCK`] at the byte limit, where one entry can take long on a slow link.
@@ -31,11 +40,18 @@ pub(crate) struct Window {
     /// The maximum of `shares`.
     pub(crate) size: usize,
     shares: usize,
+    entries: usize,
     max_bytes: usize,
+    /// What `max_bytes` is when nothing has been measured lately.
+    initial_bytes: usize,
     measured_until: Duration,
     bytes: usize,
     /// The delay of a commit of a few bytes.
     base_delay: Duration,
+    /// The sync time of the quorum's disks. Under load, no commit is small enough to measure `base_delay`.
+    sync: Duration,
+    /// The longest delay of the recent commits.
+    recent_delay: Duration,
     /// When an entry was last sent or finished.
     progressed: Duration,
 }
@@ -52,15 +68,18 @@ pub(crate) struct Sent {
 
 impl Default for Window {
     fn default() -> Self {
-        let (size, max_bytes, zero) = (MIN_ENTRIES * ENTRY_BYTES, INITIAL_BYTES, Duration::ZERO);
         Self {
-            size,
+            size: MIN_ENTRIES * ENTRY_BYTES,
             shares: 0,
-            max_bytes,
-            measured_until: zero,
+            entries: 0,
+            max_bytes: INITIAL_BYTES,
+            initial_bytes: INITIAL_BYTES,
+            measured_until: Duration::ZERO,
             bytes: 0,
-            base_delay: zero,
-            progressed: zero,
+            base_delay: Duration::ZERO,
+            sync: Duration::ZERO,
+            recent_delay: Duration::ZERO,
+            progressed: Duration::ZERO,
         }
     }
 }
@@ -69,6 +88,19 @@ impl Window {
     pub(crate) fn set_round_trip(&mut self, round_trip: Duration) {
         let more = scaled(1, round_trip, ENTRY_INTERVAL);
         self.size = MIN_ENTRIES.saturating_add(more).min(MAX_ENTRIES) * ENTRY_BYTES;
+    }
+
+    pub(crate) fn set_sync(&mut self, sync: Duration) {
+        self.sync = sync.min(MAX_SYNC);
+    }
+
+    pub(crate) fn set_cautious(&mut self, is_cautious: bool) {
+        self.initial_bytes = if is_cautious { CAUTIOUS_BYTES } else { INITIAL_BYTES };
+    }
+
+    /// The time within which the next entry probably commits.
+    pub(crate) fn expected_delay(&self) -> Duration {
+        self.recent_delay + self.recent_delay / 4
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -84,16 +116,24 @@ impl Window {
         if self.shares >= self.size {
             return Some(self.progressed + STUCK);
         }
-        (self.bytes >= self.max_bytes).then(|| self.progressed + STUCK_ON_BYTES)
+        // A second entry keeps the link busy while the first one commits.
+        let limit = if self.entries > 1 { self.max_bytes } else { self.max_bytes.max(ENTRY_BYTES) };
+        (self.bytes >= limit).then(|| self.progressed + STUCK_ON_BYTES)
+    }
+
+    /// Begins an entry. It takes no further proposal once it has the returned number of bytes.
+    pub(crate) fn begin_entry(&mut self, now: Duration) -> usize {
+        if self.is_empty() && now >= self.measured_until {
+            self.max_bytes = self.initial_bytes;
+        }
+        self.max_bytes / 2
     }
 
     /// A whole entry has a `share` of [`ENTRY_BYTES`].
     pub(crate) fn send(&mut self, share: usize, bytes: usize, now: Duration) -> Sent {
         assert!(!self.is_full(), "the window is bounded");
-        if self.is_empty() && now >= self.measured_until {
-            self.max_bytes = INITIAL_BYTES;
-        }
         self.shares += share;
+        self.entries += 1;
         self.bytes += bytes;
         self.progressed = now;
         Sent { share, bytes, with_earlier: self.bytes, at: now }
@@ -101,6 +141,7 @@ impl Window {
 
     pub(crate) fn finish(&mut self, sent: Sent, is_committed: bool, now: Duration) {
         self.shares -= sent.share;
+        self.entries -= 1;
         self.bytes -= sent.bytes;
         self.progressed = now;
         if is_committed {
@@ -109,7 +150,8 @@ impl Window {
     }
 
     fn measure(&mut self, bytes: usize, delay: Duration, now: Duration) {
-        let target = self.base_delay * 2 + QUEUEING;
+        self.recent_delay = delay.max(self.recent_delay - self.recent_delay / DECAY);
+        let target = self.base_delay.max(self.sync) * 2 + QUEUEING;
         let within_target = scaled(bytes, target, delay);
         if bytes <= FEW_BYTES {
             // One stall must not set the base for a whole burst.
@@ -120,7 +162,7 @@ impl Window {
         if delay <= target {
             self.max_bytes = self.max_bytes.max(within_target);
         } else {
-            self.max_bytes = self.max_bytes.min(within_target).max(ENTRY_BYTES);
+            self.max_bytes = self.max_bytes.min(within_target).max(MIN_BYTES);
         }
     }
 }

@@ -20,6 +20,13 @@ impl Host {
         Self { origin: runtime.block_on(async { Instant::now() }), runtime }
     }
 
+    /// A host that starts at this moment of the run.
+    pub(super) fn at(now: Duration) -> Self {
+        let host = Self::new();
+        host.runtime.block_on(advance(now));
+        host
+    }
+
     /// Runs the step that begins at `now`.
     pub(super) fn step(&self, now: Duration) {
         self.runtime.block_on(async {

@@ -156,7 +156,7 @@ impl Scene {
                 self.count("thin links");
                 let bytes_per_second = random_range(1_000_000..3_000_000);
                 let thin = LinkFault::Thin { bytes_per_second, queue: ms(20) };
-                self.run.network.set_fault(Some((leader, thin)));
+                self.run.network.set_faults(vec![(leader, thin)]);
                 let users = Arc::clone(&self.users);
                 self.run.clients.runtime.spawn(async move {
                     let client = users.client("bulk");
@@ -199,7 +199,7 @@ impl Scene {
     }
 
     fn heal(&self) {
-        self.run.network.set_fault(None);
+        self.run.network.set_faults(Vec::new());
         self.run.network.restore_cut_links();
         self.run.machines.values().for_each(|machine| machine.set_disk_delay(Duration::ZERO));
     }

@@ -1,7 +1,7 @@
 //! Connections with bandwidth, packet loss and resets. The simulator moves their bytes, so they go on
 //! while a host gets no CPU. Clients are next to every node, and their links have no faults.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,16 +14,19 @@ use tokio::time::sleep;
 use crate::links::address;
 
 const PACKET: usize = 1460;
-const SEND_BUFFER: usize = 256 * 1024;
+/// The unsent bytes that a node's socket takes.
+const SEND_BUFFER: usize = 128 * 1024;
 /// TCP's first retransmission timeouts, for data and for a handshake. Each further loss doubles them.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 const RETRANSMIT_SYN: Duration = Duration::from_secs(1);
 
 /// A fault of all links between one node and the others, in both directions.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum LinkFault {
     /// All connections share the bandwidth, and a queue of this length.
     Thin { bytes_per_second: u32, queue: Duration },
+    /// Like `Thin`, only for what the node sends.
+    ThinUplink { bytes_per_second: u32, queue: Duration },
     /// The share of packets that are lost.
     Lossy(f64),
     /// The longest life of a connection.
@@ -42,11 +45,11 @@ pub(super) struct Network {
 struct Wires {
     now: Duration,
     distance: Duration,
-    fault: Option<(u64, LinkFault)>,
+    faults: Vec<(u64, LinkFault)>,
     /// Packets in these directions never arrive.
     cut: Vec<Direction>,
-    /// When the queues of a thin link are empty: to its node, and from it.
-    busy_until: [Duration; 2],
+    /// When the queue of a thin link is empty: by its node, its bandwidth, and whether the node sends.
+    busy_until: BTreeMap<(u64, u32, bool), Duration>,
 }
 
 /// The sender and the receiver.
@@ -72,8 +75,8 @@ impl Network {
         network
     }
 
-    pub(super) fn set_fault(&self, fault: Option<(u64, LinkFault)>) {
-        self.wires.lock().fault = fault;
+    pub(super) fn set_faults(&self, faults: Vec<(u64, LinkFault)>) {
+        self.wires.lock().faults = faults;
     }
 
     pub(super) fn cut(&self, one: u64, other: u64) {
@@ -94,24 +97,37 @@ impl Network {
 }
 
 impl Wires {
-    fn fault(&self, (from, to): Direction) -> Option<(u64, LinkFault)> {
-        self.fault.filter(|(id, _)| [from, to].contains(id))
+    /// Sends a packet. Returns how long it takes, and when its connection may send the next one.
+    fn send(&mut self, (from, to): Direction, bytes: usize, timeout: Duration) -> [Duration; 2] {
+        let mut delay = Duration::ZERO;
+        let mut next_send = self.now;
+        for &(id, fault) in self.faults.iter().filter(|(id, _)| [from, to].contains(id)) {
+            match fault {
+                LinkFault::ThinUplink { .. } if id != from => {}
+                LinkFault::Thin { bytes_per_second, queue }
+                | LinkFault::ThinUplink { bytes_per_second, queue } => {
+                    let busy =
+                        self.busy_until.entry((id, bytes_per_second, id == from)).or_default();
+                    *busy =
+                        self.now.max(*busy) + Duration::from_secs(bytes as u64) / bytes_per_second;
+                    delay = delay.max(*busy - self.now);
+                    next_send = next_send.max(busy.saturating_sub(queue));
+                }
+                LinkFault::Lossy(share) => {
+                    let losses = (0..6).take_while(|_| rand::random_bool(share)).count();
+                    delay = delay.max(timeout * ((1 << losses) - 1));
+                }
+                LinkFault::Resetting(_) => {}
+            }
+        }
+        [delay + self.distance, next_send]
     }
 
-    /// Sends a packet. Returns how long it takes, and when its connection may send the next one.
-    fn send(&mut self, direction: Direction, bytes: usize, timeout: Duration) -> [Duration; 2] {
-        match self.fault(direction) {
-            Some((id, LinkFault::Thin { bytes_per_second, queue })) => {
-                let busy = &mut self.busy_until[usize::from(id == direction.0)];
-                *busy = self.now.max(*busy) + Duration::from_secs(bytes as u64) / bytes_per_second;
-                [*busy - self.now + self.distance, busy.saturating_sub(queue)]
-            }
-            Some((_, LinkFault::Lossy(share))) => {
-                let losses = (0..6).take_while(|_| rand::random_bool(share)).count();
-                [timeout * ((1 << losses) - 1) + self.distance, self.now]
-            }
-            Some((_, LinkFault::Resetting(_))) | None => [self.distance, self.now],
-        }
+    fn resets(&self, (from, to): Direction, opened: Duration) -> bool {
+        self.faults.iter().any(|(id, fault)| {
+            matches!(fault, LinkFault::Resetting(lifetime) if self.now >= opened + *lifetime)
+                && [from, to].contains(id)
+        })
     }
 }
 
@@ -122,9 +138,7 @@ impl Flow {
         if wires.cut.contains(&self.direction) {
             return true;
         }
-        if let Some((_, LinkFault::Resetting(lifetime))) = wires.fault(self.direction)
-            && now >= self.opened + lifetime
-        {
+        if wires.resets(self.direction, self.opened) {
             return false;
         }
         while self.next_send <= now

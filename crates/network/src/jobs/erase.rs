@@ -23,10 +23,12 @@ use tenure_state_machine::limits::ENTRY_NAMES;
 use tenure_state_machine::{
     Answer, ClusterVersion, Command, Erase, EraseMany, Name, Record, State, time, visible,
 };
-use tenure_storage::Page;
+use tenure_storage::{Page, StateStore};
 use tenure_transport::{Connection, DialTimeouts};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::leader::gate::Gate;
+use crate::leader::propose::Proposer;
 use crate::leader::{LeaderService, read_at};
 use crate::membership::changes::Members;
 use crate::request::undecided::{Outcome, Undecided};
@@ -82,18 +84,20 @@ struct Progress {
 /// whether they have applied it.
 pub(crate) async fn run(
     leader: &LeaderService,
+    gate: &Gate,
     members: &Members,
     request: &EraseRequest,
     deadline: Instant,
 ) -> Outcome<Reply> {
+    let eraser = Eraser { leader, gate, state: &gate.state, proposer: &members.proposer };
     // The entry for one record cannot say when the erase began.
-    let began_earlier = request.from.is_some() && leader.state.version() >= EraseMany::SINCE;
+    let began_earlier = request.from.is_some() && gate.state.version() >= EraseMany::SINCE;
     let done = match &request.what {
         EraseWhat::Record(name) if !began_earlier => {
-            leader.erase_one(request, name, deadline).await?
+            eraser.erase_one(request, name, deadline).await?
         }
         EraseWhat::Record(_) | EraseWhat::Keys { .. } => {
-            leader.erase_many(request, deadline).await?
+            eraser.erase_many(request, deadline).await?
         }
     };
     let mut erased = match done {
@@ -110,7 +114,14 @@ pub(crate) async fn run(
 /// What was erased. The error is the answer to a request that came too late.
 type Done = Result<Erased, Decided>;
 
-impl LeaderService {
+struct Eraser<'a> {
+    leader: &'a LeaderService,
+    gate: &'a Gate,
+    state: &'a StateStore,
+    proposer: &'a Proposer,
+}
+
+impl Eraser<'_> {
     async fn erase_one(
         &self,
         request: &EraseRequest,
@@ -131,7 +142,7 @@ impl LeaderService {
     async fn erase_many(&self, request: &EraseRequest, deadline: Instant) -> Outcome<Done> {
         self.gate.check_needs(EraseMany::SINCE)?;
         // Whatever was acknowledged before the request is in the state that is read now.
-        self.read_index(deadline).await?;
+        self.leader.read_index(deadline).await?;
         let at = read_at(self.state.applied());
         if time::is_too_late(request.not_after_ms, at.now_ms) {
             return Ok(Err(Decided { answer: Answer::TooLate, at }));

@@ -12,7 +12,8 @@ use tenure_state_machine::Command;
 use tenure_state_machine::access::AccessChange;
 use tokio::time::{Instant, sleep};
 
-use crate::leader::LeaderService;
+use crate::leader::gate::Gate;
+use crate::leader::propose::Proposer;
 
 /// Time for the entry to be committed. After that it is proposed again.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -21,14 +22,14 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs until the cluster has a credential. After that it always has one: the last one of an
 /// administrator cannot be revoked.
-pub(crate) async fn run(leader: Arc<LeaderService>) {
-    let Some(admin) = leader.gate.first_admin else { return };
+pub(crate) async fn run(gate: Arc<Gate>, proposer: Proposer) {
+    let Some(admin) = gate.first_admin else { return };
     let command = Command::Access(AccessChange::first_admin(admin));
-    while leader.state.access().is_empty() {
-        if leader.time.present().is_some() && leader.state.version() >= command.needs() {
+    while gate.state.access().is_empty() {
+        if gate.time.present().is_some() && gate.state.version() >= command.needs() {
             // A refusal means that there is another leader now, or that this one has to wait.
             let deadline = Instant::now() + LIMIT;
-            drop(leader.proposer.propose(vec![command.clone()], deadline).await);
+            drop(proposer.propose(vec![command.clone()], deadline).await);
         }
         sleep(PAUSE).await;
     }

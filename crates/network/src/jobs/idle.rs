@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::leader::LeaderService;
+use crate::leader::gate::Gate;
+use crate::leader::propose::Proposer;
 
 /// How soon a new term is noticed, and the pause after a failed tick.
 const LOOK: Duration = Duration::from_millis(250);
@@ -14,14 +15,14 @@ const LOOK: Duration = Duration::from_millis(250);
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// While this node leads, keeps the cluster clock at most `every` behind its present.
-pub(crate) async fn run(leader: Arc<LeaderService>, every: Duration) {
+pub(crate) async fn run(gate: Arc<Gate>, proposer: Proposer, every: Duration) {
     if every.is_zero() {
         return;
     }
     let every_ms = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
     loop {
-        match due_in_ms(&leader, every_ms) {
-            Some(0) if leader.proposer.tick(Instant::now() + LIMIT).await.is_ok() => {}
+        match due_in_ms(&gate, every_ms) {
+            Some(0) if proposer.tick(Instant::now() + LIMIT).await.is_ok() => {}
             Some(0) | None => sleep(LOOK).await,
             Some(ms) => sleep(Duration::from_millis(ms).min(LOOK)).await,
         }
@@ -29,15 +30,15 @@ pub(crate) async fn run(leader: Arc<LeaderService>, every: Duration) {
 }
 
 /// None if this node does not lead.
-fn due_in_ms(leader: &LeaderService, every_ms: u64) -> Option<u64> {
-    let present = leader.time.present()?;
-    let (applied, before_term) = leader.state.before_term();
+fn due_in_ms(gate: &Gate, every_ms: u64) -> Option<u64> {
+    let present = gate.time.present()?;
+    let (applied, before_term) = gate.state.before_term();
     let clock_ms = applied.clock_ms;
     // The last stamp may be from before an outage, and would date a backup.
     let is_new_term = before_term.is_some_and(|(_, before_ms)| before_ms == clock_ms);
     let next_ms = clock_ms.saturating_add(if is_new_term { 1 } else { every_ms });
     // A credential that has expired must not work again, even for a moment.
-    let access = leader.state.access();
+    let access = gate.state.access();
     let expiries = access.credentials(clock_ms).filter_map(|credential| credential.expires_ms);
     Some(expiries.fold(next_ms, u64::min).saturating_sub(present.ms))
 }

@@ -15,6 +15,8 @@ use tenure_storage::{Page, StateStore};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::leader::LeaderService;
+use crate::leader::gate::Gate;
+use crate::leader::propose::Proposer;
 
 /// Pause between two looks for a quota that an earlier leader has not finished.
 const EVERY: Duration = Duration::from_millis(200);
@@ -28,12 +30,12 @@ const LOOKED_AT: usize = 10_000;
 const TOGETHER: usize = 64;
 
 /// Lets new quotas count the records that there are, while this node leads.
-pub(crate) async fn count(leader: Arc<LeaderService>) {
+pub(crate) async fn count(leader: Arc<LeaderService>, gate: Arc<Gate>, proposer: Proposer) {
     loop {
-        let _ = timeout(EVERY, leader.quota_set.notified()).await;
-        while let Some(due) = next_to_count(&leader) {
+        let _ = timeout(EVERY, leader.quota_changed()).await;
+        while let Some(due) = next_to_count(&gate) {
             let limit = ENTRY_NAMES / due.len();
-            let found = leader.state.blocking(move |state| {
+            let found = gate.state.blocking(move |state| {
                 let step = |(scope, counting): (ScopePattern, Counting)| {
                     let (names, to) = find(state, &scope, &counting, limit)?;
                     Ok(Command::CountRecords(CountRecords { scope, counting, names, to }))
@@ -45,7 +47,7 @@ pub(crate) async fn count(leader: Arc<LeaderService>) {
             }) else {
                 break;
             };
-            if leader.proposer.propose(steps, Instant::now() + LIMIT).await.is_err() {
+            if proposer.propose(steps, Instant::now() + LIMIT).await.is_err() {
                 break;
             }
             sleep(PAUSE).await;
@@ -54,9 +56,9 @@ pub(crate) async fn count(leader: Arc<LeaderService>) {
 }
 
 /// Some quotas that have not counted all records. None if there is none, or this node does not lead.
-fn next_to_count(leader: &LeaderService) -> Option<Vec<(ScopePattern, Counting)>> {
-    leader.time.present()?;
-    let (quotas, _) = leader.state.quotas_at();
+fn next_to_count(gate: &Gate) -> Option<Vec<(ScopePattern, Counting)>> {
+    gate.time.present()?;
+    let (quotas, _) = gate.state.quotas_at();
     let counts = |(quota, _): (&Quota, u64)| {
         quota.counting.clone().map(|counting| (quota.scope.clone(), counting))
     };

@@ -98,7 +98,7 @@ impl LeaderService {
             }
             Ask::Quotas => {
                 Box::pin(self.read_index(deadlines.answer)).await?;
-                let (quotas, applied) = self.state.quotas_at();
+                let (quotas, applied) = self.gate.state.quotas_at();
                 let mut quotas = ListedQuota::all(&quotas);
                 if let Some(grants) = self.gate.grants(authority).map_err(Undecided::Refused)? {
                     quotas.retain(|quota| gate::shows_quota(&grants, &quota.scope));
@@ -132,7 +132,7 @@ impl LeaderService {
     async fn credentials(&self, deadline: Instant) -> Outcome<Reply> {
         self.refresh_clock(deadline).await;
         self.read_index(deadline).await?;
-        let (access, applied) = self.state.access_at();
+        let (access, applied) = self.gate.state.access_at();
         let credentials = ListedCredential::all(&access, applied.clock_ms);
         Ok(Reply::Credentials { credentials, at: read_at(applied) })
     }

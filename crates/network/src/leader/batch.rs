@@ -15,7 +15,7 @@ use tenure_state_machine::Command;
 use tokio::time::Instant;
 
 use super::caller::within_quota;
-use super::read::{answer_despite, read_may_answer};
+use super::read::read_may_answer;
 use super::service::LeaderService;
 use crate::request::offeree::MaybeOfferee;
 use crate::request::origin::Authority;
@@ -47,15 +47,16 @@ impl LeaderService {
                 continue;
             }
             let is_first = named.insert(command.name());
-            let seen = self.see(command, deadline).await?;
+            let seen = self.loader.see(command, deadline).await?;
             *is_read = is_first && read_may_answer(command, &seen);
             if *is_read {
                 read.insert(command.name());
             } else {
                 must_read_first |= !is_first && read.contains(&command.name());
-                match self.rates.charge(&self.state, command, seen.records()) {
+                match self.admit(command, &seen) {
                     Ok(charge) => charges.extend(charge),
-                    Err(refused) => *result = Some(Err(refused.refusal())),
+                    Err(Undecided::Refused(refusal)) => *result = Some(Err(refusal)),
+                    Err(undecided) => return Err(undecided),
                 }
             }
         }
@@ -106,18 +107,11 @@ impl LeaderService {
         held: Refusal,
         deadline: Instant,
     ) -> Outcome<()> {
-        let mut has_ticked = false;
-        for (command, result) in commands.iter().zip(&mut *results) {
-            if result.is_some() || command.acquire().is_none() {
-                continue;
-            }
-            let mut answer = answer_despite(&held, command, &self.see(command, deadline).await?);
-            if answer.is_some() && !std::mem::replace(&mut has_ticked, true) {
-                self.proposer.tick(deadline).await?;
-                answer = answer_despite(&held, command, &self.see(command, deadline).await?);
-            }
-            *result = Some(answer.ok_or_else(|| held.clone()));
-        }
+        let all = commands.iter().zip(&mut *results);
+        let (acquires, open): (Vec<_>, Vec<_>) =
+            all.filter(|(command, result)| result.is_none() && command.acquire().is_some()).unzip();
+        let answers = self.answer_despite(&held, &acquires, deadline).await?;
+        open.into_iter().zip(answers).for_each(|(result, answer)| *result = Some(answer));
         let is_held = |result: &Option<_>| matches!(result, Some(Err(Refusal::Restoring { .. })));
         if results.iter().all(is_held) { Err(Undecided::Refused(held)) } else { Ok(()) }
     }
@@ -164,7 +158,7 @@ impl LeaderService {
         let mut has_ticked = false;
         for ((command, result), is_read) in commands.iter().zip(results).zip(is_read) {
             let ([name], true) = (command.names(), *is_read) else { continue };
-            let mut seen = self.fetch(name, deadline).await?;
+            let mut seen = self.loader.fetch(name, deadline).await?;
             if !self.is_current(&seen)? && !std::mem::replace(&mut has_ticked, true) {
                 seen = self.read_current(name, deadline).await?;
             }

@@ -14,6 +14,8 @@ use crate::request::undecided::{Outcome, Undecided};
 
 /// Gets the result of one request.
 pub(crate) trait Caller: Send + Sync {
+    /// When the caller stops waiting, at the latest.
+    fn deadline(&self) -> Instant;
     fn is_waiting(&self) -> bool;
     /// Whether the caller still waits, just before its commands go into an entry. After `true` they
     /// may commit, so a caller that times out must report an unknown outcome.
@@ -61,11 +63,16 @@ impl ProposalState {
 }
 
 struct FutureCaller {
+    deadline: Instant,
     state: Arc<ProposalState>,
     reply: oneshot::Sender<Outcome<Vec<Decided>>>,
 }
 
 impl Caller for FutureCaller {
+    fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
     fn is_waiting(&self) -> bool {
         !self.reply.is_closed()
     }
@@ -87,7 +94,7 @@ pub(super) async fn outcome(
 ) -> Outcome<Vec<Decided>> {
     let (reply, answer) = oneshot::channel();
     let state = Arc::new(ProposalState::default());
-    ask(Box::new(FutureCaller { state: Arc::clone(&state), reply }));
+    ask(Box::new(FutureCaller { deadline, state: Arc::clone(&state), reply }));
     match timeout_at(deadline, answer).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(_)) => Err(state.give_up(Undecided::NotProposed)),

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::caller::{Caller, single};
 use super::load::Seen;
-use super::read::{answer_despite, read_may_answer};
+use super::read::read_may_answer;
 use super::read_index::ReadIndexCaller;
 use super::schedule::{Proposal, Request};
 use super::service::LeaderService;
@@ -101,7 +101,7 @@ impl LeaderService {
     }
 
     fn submit(self: &Arc<Self>, mut proposal: Proposal, charged: &Seen) {
-        let charge = self.rates.charge(&self.state, command_of(&proposal), charged.records());
+        let charge = self.admit(command_of(&proposal), charged);
         let checked = charge.and_then(|charge| {
             proposal.request.charge = charge;
             self.gate.check_may_propose(&proposal.commands)
@@ -117,19 +117,14 @@ impl LeaderService {
         }
     }
 
-    /// Neither a full disk nor the hold of a restored cluster stops reads and ticks. A tick makes the
-    /// read linearizable, and its clock recent.
+    /// Calls [`LeaderService::answer_despite`] in a task.
     fn read_despite(self: &Arc<Self>, proposal: Proposal, refusal: Refusal) {
         let leader = Arc::clone(self);
         tokio::spawn(async move {
-            let (command, deadline) = (command_of(&proposal), Instant::now() + TICK_LIMIT);
-            let answer = |seen| {
-                answer_despite(&refusal, command, &seen).ok_or(Undecided::Refused(refusal.clone()))
-            };
             let read = async {
-                answer(leader.see(command, deadline).await?)?;
-                leader.proposer.tick(deadline).await?;
-                answer(leader.see(command, deadline).await?)
+                let commands = [command_of(&proposal)];
+                let read = leader.answer_despite(&refusal, &commands, Instant::now() + TICK_LIMIT);
+                read.await?.pop().ok_or(Undecided::NotProposed)?.map_err(Undecided::Refused)
             };
             let outcome = while_waiting(&proposal, read).await;
             leader.schedule.answer(proposal, outcome);
@@ -138,12 +133,12 @@ impl LeaderService {
 
     /// Calls `then` with the command's records: at once if they are in memory, else from a task.
     fn with_records(self: &Arc<Self>, proposal: Proposal, then: fn(&Arc<Self>, Proposal, &Seen)) {
-        if let Some(seen) = self.see_cached(command_of(&proposal)) {
+        if let Some(seen) = self.loader.see_cached(command_of(&proposal)) {
             return then(self, proposal, &seen);
         }
         let leader = Arc::clone(self);
         tokio::spawn(async move {
-            let read = async { Ok(leader.see_stored(command_of(&proposal)).await?) };
+            let read = async { Ok(leader.loader.see_stored(command_of(&proposal)).await?) };
             match while_waiting(&proposal, read).await {
                 Ok(seen) => then(&leader, proposal, &seen),
                 Err(why) => leader.schedule.refuse(proposal, why),

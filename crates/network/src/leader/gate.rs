@@ -32,6 +32,11 @@ use crate::request::shares::Owner;
 use crate::request::undecided::{Outcome, Undecided, check_version};
 use crate::time::cluster_time::{LeaderTime, Present};
 
+/// In milliseconds. If the applied clock is further behind the leader's present than this, a read
+/// of an IN_PROGRESS record waits for a tick. Otherwise an idle cluster would show a full lease for
+/// ever.
+pub(super) const STALE_LEASE_MS: u64 = 100;
+
 #[derive(Debug)]
 pub(crate) struct Gate {
     pub(crate) state: StateStore,
@@ -200,6 +205,12 @@ impl Gate {
             0 => Ok(()),
             retry_after_ms => Err(Undecided::Refused(Refusal::Restoring { retry_after_ms })),
         }
+    }
+
+    /// Whether the applied clock is too old to show leases and ages with it.
+    pub(crate) fn clock_is_old(&self) -> bool {
+        let clock_ms = self.state.applied().clock_ms;
+        self.time.estimate_ms().is_none_or(|ms| ms.saturating_sub(clock_ms) > STALE_LEASE_MS)
     }
 
     pub(super) fn present(&self) -> Outcome<Present> {

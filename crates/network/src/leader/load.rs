@@ -9,11 +9,10 @@ use tenure_api::frame::Ask;
 use tenure_scheduler::needs_record;
 use tenure_state_machine::access::{Need, Verb};
 use tenure_state_machine::{Command, Name, Record};
-use tenure_storage::Applied;
+use tenure_storage::{Applied, StateStore};
 use tokio::time::{Instant, timeout_at};
 
-use super::gate;
-use super::service::LeaderService;
+use super::gate::{self, Gate};
 use crate::request::origin::Authority;
 use crate::request::undecided::{Outcome, Undecided};
 use crate::request::weight;
@@ -50,7 +49,18 @@ async fn within<T>(deadline: Instant, read: impl Future<Output = io::Result<T>>)
     Ok(timeout_at(deadline, read).await.map_err(late)??)
 }
 
-impl LeaderService {
+/// Reads the applied state, on a leader or a follower.
+#[derive(Debug)]
+pub(crate) struct Loader {
+    state: StateStore,
+    gate: Arc<Gate>,
+}
+
+impl Loader {
+    pub(crate) fn new(gate: Arc<Gate>) -> Self {
+        Self { state: gate.state.clone(), gate }
+    }
+
     pub(crate) async fn fetch(&self, name: &Name, deadline: Instant) -> Outcome<RecordAt> {
         match self.state.read_cached(name) {
             Some(read) => Ok(read),

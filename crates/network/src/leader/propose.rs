@@ -26,7 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::caller::{self, Caller};
 use super::gate::Gate;
 use super::offers::{Offers, Wanted};
-use super::schedule::{Proposal, Request, Schedule};
+use super::schedule::{self, Proposal, Request, Requester, Schedule};
 use crate::observe::metrics::Metrics;
 use crate::request::budget::overloaded;
 use crate::request::offeree::MaybeOfferee;
@@ -37,7 +37,7 @@ use crate::time::cluster_time::Present;
 /// A handle to the proposer's task, which ends when the last handle is dropped.
 #[derive(Debug, Clone)]
 pub(crate) struct Proposer {
-    schedule: Arc<Schedule>,
+    pub(super) schedule: Arc<Schedule>,
     _running: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -61,6 +61,16 @@ impl Proposer {
     pub(crate) fn set_round_trip(&self, round_trip: Duration) {
         self.schedule.with(|it| it.set_round_trip(round_trip));
         self.schedule.changed.notify_one();
+    }
+
+    /// Sizes the window of entries in flight for a quorum whose disks need this long for a sync.
+    pub(crate) fn set_sync(&self, sync: Duration) {
+        self.schedule.with(|it| it.set_sync(sync));
+    }
+
+    /// Lets a burst begin with few bytes in flight, because the links may be slow.
+    pub(crate) fn set_cautious(&self, is_cautious: bool) {
+        self.schedule.with(|it| it.set_cautious(is_cautious));
     }
 
     /// A timeout is overload if other entries have committed in the second half of the wait. Otherwise
@@ -175,13 +185,15 @@ impl Task {
         }
     }
 
-    async fn send(&self, entry: tenure_scheduler::Entry<Request>, present: Present) {
-        let tenure_scheduler::Entry { commands, mut requests, in_flight } = entry;
+    async fn send(&self, entry: schedule::Entry, present: Present) {
+        let schedule::Entry { commands, mut requests, in_flight } = entry;
         self.metrics.entry_proposed(commands.len());
         let entry = Arc::new(Entry { stamp_ms: present.ms, commands });
         let (mut offerees, mut first) = (Vec::new(), 0);
-        for (count, request) in &mut requests {
-            offerees.extend(u32::try_from(first).ok().zip(request.offeree.take()));
+        for (count, requester) in &mut requests {
+            if let Requester::Request(request) = requester {
+                offerees.extend(u32::try_from(first).ok().zip(request.offeree.take()));
+            }
             first += *count;
         }
         let offers = (!offerees.is_empty()).then(|| {
@@ -217,7 +229,7 @@ impl Task {
 
 /// Gives each request its answers, or says whether its commands can still commit.
 fn respond(
-    requests: Vec<(usize, Request)>,
+    requests: Vec<(usize, Requester)>,
     mut commands: &[Command],
     result: Option<ClientWriteResult<TypeConfig>>,
 ) {
@@ -235,16 +247,27 @@ fn respond(
         // has stopped.
         Some(Err(_)) | None => Err(Undecided::Unknown),
     };
-    for (count, request) in requests {
+    for (count, requester) in requests {
         let own = commands.split_off(..count).unwrap_or_default();
         match &mut outcome {
             Ok(all) => {
                 let mut decided = all.take(count);
-                request.answer(Ok(&mut decided), own);
+                answer(requester, Ok(&mut decided), own);
                 // What a caller leaves unread must not reach the next one.
                 decided.for_each(drop);
             }
-            Err(why) => request.answer(Err(why.clone()), own),
+            Err(why) => answer(requester, Err(why.clone()), own),
         }
+    }
+}
+
+fn answer(
+    requester: Requester,
+    outcome: Outcome<&mut dyn Iterator<Item = Decided>>,
+    commands: &[Command],
+) {
+    match requester {
+        Requester::Request(request) => request.answer(outcome, commands),
+        Requester::Handover(waiter) => waiter.answer(outcome),
     }
 }

@@ -1,20 +1,15 @@
 //! Answers by a read: linearizable, and at a clock at which the record can be judged.
 
-use tenure_api::Refusal;
 use tenure_api::frame::Decided;
 use tenure_scheduler::{Plan, plan};
-use tenure_state_machine::{Answer, At, Blocker, Command, Name, Record, State, judge_acquire_all};
+use tenure_state_machine::{At, Command, Name, Record, State};
 use tenure_storage::Applied;
 use tokio::time::{Instant, timeout_at};
 
+use super::gate::STALE_LEASE_MS;
 use super::load::{RecordAt, Seen};
 use super::service::LeaderService;
 use crate::request::undecided::{Outcome, Undecided};
-
-/// In milliseconds. If the applied clock is further behind the leader's present than this, a read
-/// of an IN_PROGRESS record waits for a tick. Otherwise an idle cluster would show a full lease for
-/// ever.
-const STALE_LEASE_MS: u64 = 100;
 
 /// The `at` of a read: it saw all entries up to the applied index.
 pub(crate) fn read_at(applied: Applied) -> At {
@@ -44,26 +39,20 @@ impl LeaderService {
 
     /// Reads the applied record. If the answer depends on a tick, commits one first.
     pub(super) async fn read_current(&self, name: &Name, deadline: Instant) -> Outcome<RecordAt> {
-        let seen = self.fetch(name, deadline).await?;
+        let seen = self.loader.fetch(name, deadline).await?;
         if self.is_current(&seen)? {
             return Ok(seen);
         }
         self.proposer.tick(deadline).await?;
-        self.fetch(name, deadline).await
+        self.loader.fetch(name, deadline).await
     }
 
     /// Commits a tick if the applied clock is too old to show leases and ages with it. Without an
     /// answer until `deadline`, the clock stays as it is.
     pub(crate) async fn refresh_clock(&self, deadline: Instant) {
-        if self.time.present().is_some() && self.clock_is_old() {
+        if self.gate.present().is_ok() && self.gate.clock_is_old() {
             let _ = self.proposer.tick(deadline).await;
         }
-    }
-
-    /// Whether the applied clock is too old to show leases and ages with it. A follower knows this, too.
-    pub(crate) fn clock_is_old(&self) -> bool {
-        let clock_ms = self.state.applied().clock_ms;
-        self.time.estimate_ms().is_none_or(|ms| ms.saturating_sub(clock_ms) > STALE_LEASE_MS)
     }
 
     /// Whether an answer by this record depends on no tick.
@@ -81,7 +70,7 @@ impl LeaderService {
     }
 }
 
-fn without_waiting(
+pub(super) fn without_waiting(
     command: &Command,
     (record, applied): &RecordAt,
     present_ms: u64,
@@ -95,25 +84,6 @@ fn without_waiting(
 /// Whether a read index is worth requesting: at the applied clock, the command changes no record.
 pub(super) fn read_may_answer(command: &Command, seen: &Seen) -> bool {
     matches!(seen, Seen::One(seen) if without_waiting(command, seen, seen.1.clock_ms).is_some())
-}
-
-/// The answer to an acquire that may not go into the log, if it would change no record of the
-/// applied state. It counts once a tick is applied that was asked for after the request. During a
-/// hold, no caller is told to wait for a holder of the old cluster.
-pub(super) fn answer_despite(refusal: &Refusal, command: &Command, seen: &Seen) -> Option<Decided> {
-    let decided = match seen {
-        Seen::Nothing => return None,
-        Seen::One(seen) => without_waiting(command, seen, seen.1.clock_ms)?,
-        Seen::Several(records, applied) => {
-            let answer = judge_acquire_all(records, applied.clock_ms, command.acquire()?)?;
-            Decided { answer, at: read_at(*applied) }
-        }
-    };
-    let is_held = matches!(
-        decided.answer,
-        Answer::InProgress { .. } | Answer::Blocked { by: Blocker::InProgress { .. }, .. }
-    );
-    (!is_held || *refusal == Refusal::StorageFull).then_some(decided)
 }
 
 /// Whether a read needs a tick first: to judge a deadline, or because the lease that it shows would

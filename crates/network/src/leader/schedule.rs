@@ -1,18 +1,18 @@
 //! The scheduler behind its lock. Commands reach it through a channel, so only entries and waiters take
 //! that lock.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_api::frame::Decided;
-use tenure_scheduler::{InFlight, Next, Ready, Shell};
+use tenure_scheduler::{InFlight, Next, Ready};
 use tenure_state_machine::Command;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
-use super::caller::Caller;
+use super::caller::{Caller, single};
 use super::gate::Gate;
 use super::rates::Charge;
 use crate::request::offeree::MaybeOfferee;
@@ -26,6 +26,8 @@ const QUEUEING_SHARE: u32 = 3;
 
 pub(super) type Scheduler = tenure_scheduler::Scheduler<Request, Arc<Signal>>;
 pub(super) type Proposal = tenure_scheduler::Proposal<Request>;
+pub(super) type Entry = tenure_scheduler::Entry<Request, Arc<Signal>>;
+pub(super) type Requester = tenure_scheduler::Requester<Request, Arc<Signal>>;
 
 /// The node's part of a proposal.
 #[derive(Debug)]
@@ -34,14 +36,6 @@ pub(super) struct Request {
     pub(super) offeree: MaybeOfferee,
     /// Kept until the proposal is decided.
     pub(super) charge: Option<Charge>,
-    pub(super) handover: Option<Arc<Handover>>,
-}
-
-/// A sleeping waiter's acquire has not passed the gate yet, and does not know its slot.
-#[derive(Debug)]
-pub(super) struct Handover {
-    pub(super) authority: Authority,
-    pub(super) slot: OnceLock<u8>,
 }
 
 /// The node's part of a waiter.
@@ -50,11 +44,22 @@ pub(super) struct Signal {
     pub(super) wake: Notify,
     /// The share passes to a request that supersedes this one.
     pub(super) share: Mutex<Option<Share>>,
+    /// Who acquires. None for a watcher.
+    pub(super) authority: Option<Authority>,
+    /// The outcome of an acquire that has followed a release, until the waiter takes it.
+    pub(super) handover: Mutex<Option<Outcome<Decided>>>,
+}
+
+impl Signal {
+    pub(super) fn answer(&self, outcome: Outcome<impl IntoIterator<Item = Decided>>) {
+        *self.handover.lock() = Some(single(outcome));
+        self.wake.notify_one();
+    }
 }
 
 impl Request {
     pub(super) fn new(caller: Box<dyn Caller>) -> Self {
-        Self { caller, offeree: None, charge: None, handover: None }
+        Self { caller, offeree: None, charge: None }
     }
 
     pub(super) fn answer(
@@ -67,20 +72,32 @@ impl Request {
     }
 }
 
-impl Shell<Request> for Gate {
+/// Responds to the scheduler's questions.
+struct Shell<'a> {
+    gate: &'a Gate,
+    origin: Instant,
+}
+
+impl tenure_scheduler::Shell<Request, Arc<Signal>> for Shell<'_> {
+    fn deadline(&self, request: &Request) -> Duration {
+        request.caller.deadline().saturating_duration_since(self.origin)
+    }
+
     fn is_waiting(&self, request: &Request) -> bool {
         request.caller.is_waiting()
     }
 
-    fn claim(&self, Proposal { commands, request, .. }: &Proposal) -> bool {
-        if let (Some(handover), [Command::Acquire(acquire)]) = (&request.handover, &commands[..]) {
-            handover.slot.get_or_init(|| acquire.name.slot_number());
-            let allowed = self.check_runs(&acquire.name, handover.authority);
-            if allowed.is_err() || self.check_may_propose(commands).is_err() {
-                return false;
-            }
-        }
-        request.caller.claim()
+    fn claim(&self, proposal: &Proposal) -> bool {
+        proposal.request.caller.claim()
+    }
+
+    /// A sleeping waiter's acquire has not passed the gate yet.
+    fn may_hand_over(&self, waiter: &Arc<Signal>, command: &Command) -> bool {
+        let (Some(authority), Command::Acquire(acquire)) = (waiter.authority, command) else {
+            return false;
+        };
+        self.gate.check_runs(&acquire.name, authority).is_ok()
+            && self.gate.check_may_propose(std::slice::from_ref(command)).is_ok()
     }
 }
 
@@ -112,11 +129,11 @@ struct Locked {
 
 impl Locked {
     /// Takes only what is there already, so that a flood cannot keep the lock.
-    fn receive(&mut self, gate: &Gate) {
+    fn receive(&mut self, shell: &Shell<'_>) {
         for _ in 0..self.inbox.len() {
             let Ok((proposal, at)) = self.inbox.try_recv() else { return };
             self.received += proposal.weight().max(1);
-            self.scheduler.submit(proposal, at, gate);
+            self.scheduler.submit(proposal, at, shell);
         }
     }
 }
@@ -148,6 +165,10 @@ impl Schedule {
 
     pub(super) fn instant(&self, time: Duration) -> Instant {
         self.origin + time
+    }
+
+    fn shell<'a>(&self, gate: &'a Gate) -> Shell<'a> {
+        Shell { gate, origin: self.origin }
     }
 
     /// Gives the scheduler an event, and wakes the waiters that it names.
@@ -201,12 +222,13 @@ impl Schedule {
     }
 
     /// The next step, and the term and the stamp for its entry.
-    pub(super) fn ready(&self, gate: &Gate) -> (Ready<Request>, Option<Present>) {
+    pub(super) fn ready(&self, gate: &Gate) -> (Ready<Request, Arc<Signal>>, Option<Present>) {
         self.lock(|locked| {
-            locked.receive(gate);
+            locked.receive(&self.shell(gate));
             // After the proposals have arrived, so that no lease begins before its request.
             let present = gate.time.present();
-            let ready = locked.scheduler.ready(present.map(|it| it.term), self.now(), gate);
+            let ready =
+                locked.scheduler.ready(present.map(|it| it.term), self.now(), &self.shell(gate));
             if let Next::Wait(wait) = &ready.next {
                 let wake_at = wait.weight.map_or(usize::MAX, |more| locked.received + more.max(1));
                 self.wake_at.store(wake_at, Ordering::SeqCst);
@@ -224,7 +246,7 @@ impl Schedule {
             self.committed_at.fetch_max(micros(now), Ordering::Relaxed);
         }
         let is_idle = self.lock(|locked| {
-            locked.receive(gate);
+            locked.receive(&self.shell(gate));
             locked.scheduler.finish(in_flight, is_committed, now);
             locked.scheduler.is_idle()
         });
@@ -238,7 +260,7 @@ impl Schedule {
     pub(super) fn close(&self, gate: &Gate) {
         drop(self.lock(|locked| {
             locked.inbox.close();
-            locked.receive(gate);
+            locked.receive(&self.shell(gate));
             locked.scheduler.clear()
         }));
     }

@@ -41,7 +41,7 @@ impl LeaderService {
             self.schedule.with(|it| it.watch(complete.name.clone(), term)),
         );
         self.proposer.tick(deadline).await?;
-        let (record, applied) = self.fetch(&complete.name, deadline).await?;
+        let (record, applied) = self.loader.fetch(&complete.name, deadline).await?;
         let view = visible(record, applied.clock_ms).map(|record| View::from(&*record));
         if let Some(answer) = refusal(complete, view, applied.clock_ms) {
             return Ok(Decided { answer, at: read_at(applied) });

@@ -4,16 +4,19 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_scheduler::{AcquirerId, Watcher, WatcherId};
-use tenure_state_machine::{Acquire, Name};
+use tenure_api::frame::Decided;
+use tenure_scheduler::{After, Ending, Look, Moment, Slots, Step, Waiter, Watcher, WatcherId};
+use tenure_state_machine::{Acquire, Name, Record};
 use tenure_storage::{Changes, Observer};
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 use super::schedule::{Schedule, Signal};
 use crate::request::budget::overloaded;
+use crate::request::origin::Authority;
 use crate::request::shares::{Owner, Share, Shares};
 use crate::request::undecided::{Outcome, Undecided};
-use crate::time::cluster_time::LeaderTime;
+use crate::time::cluster_time::{LeaderTime, Present};
 
 /// All waiters of one node.
 #[derive(Debug)]
@@ -37,28 +40,31 @@ impl Waiters {
         self.count() > 0 && self.schedule.with(|it| it.waiters.has_acquirers(name))
     }
 
+    /// For `is_confirmed`, see [`Waiter::new`].
     pub(super) fn join(
         &self,
         acquire: &Acquire,
         limit: u16,
-        arrived_ms: u64,
-        owner: Owner,
+        Present { term, ms }: Present,
+        authority: Authority,
+        is_confirmed: bool,
     ) -> Outcome<QueuePosition<'_>> {
         let schedule = &*self.schedule;
         schedule.with(|it| {
-            let signal = signal(match it.waiters.handle_of(acquire) {
+            let share = match it.waiters.handle_of(acquire) {
                 Some(superseded) => superseded.share.lock().take(),
-                None => self.admit(owner)?,
-            });
-            let id =
-                it.waiters.join(acquire, limit, Arc::clone(&signal), arrived_ms, schedule.now());
-            Ok(QueuePosition { schedule, id, signal, may_return: true })
+                None => self.admit(authority.credential())?,
+            };
+            let signal = signal(share, Some(authority));
+            let id = it.waiters.join(acquire, limit, Arc::clone(&signal), ms, schedule.now());
+            let waiter = Waiter::new(id, acquire.clone(), Moment { term, ms }, is_confirmed);
+            Ok(QueuePosition { schedule, waiter, signal })
         })
     }
 
     pub(crate) fn watch(&self, name: &Name, kind: Watcher, owner: Owner) -> Outcome<Watch> {
         self.schedule.with(|it| {
-            let signal = signal(self.admit(owner)?);
+            let signal = signal(self.admit(owner)?, None);
             let id = it.waiters.watch(name, kind, Arc::clone(&signal));
             Ok(Watch { schedule: Arc::clone(&self.schedule), id, signal })
         })
@@ -80,8 +86,9 @@ impl Waiters {
     }
 }
 
-fn signal(share: Option<Share>) -> Arc<Signal> {
-    Arc::new(Signal { wake: Notify::new(), share: Mutex::new(share) })
+fn signal(share: Option<Share>, authority: Option<Authority>) -> Arc<Signal> {
+    let share = Mutex::new(share);
+    Arc::new(Signal { wake: Notify::new(), share, authority, handover: Mutex::default() })
 }
 
 impl Observer for Waiters {
@@ -120,10 +127,8 @@ impl Drop for Watch {
 #[derive(Debug)]
 pub(super) struct QueuePosition<'a> {
     schedule: &'a Schedule,
-    pub(super) id: AcquirerId,
+    waiter: Waiter,
     signal: Arc<Signal>,
-    /// Whether the attempt may wait again, and so keeps its position.
-    pub(super) may_return: bool,
 }
 
 impl QueuePosition<'_> {
@@ -131,10 +136,32 @@ impl QueuePosition<'_> {
     pub(super) async fn woken(&self) {
         self.signal.wake.notified().await;
     }
+
+    pub(super) fn look(&mut self, is_wait_over: bool) -> Look {
+        self.schedule.with(|it| it.waiters.look(&mut self.waiter, is_wait_over))
+    }
+
+    pub(super) fn step(&mut self, slots: &Slots<'_, Arc<Record>>) -> Step {
+        self.schedule.with(|it| it.waiters.step(&mut self.waiter, slots))
+    }
+
+    pub(super) fn after(&mut self, ending: Ending) -> After {
+        self.waiter.after(ending)
+    }
+
+    /// Waits for the outcome of the acquire after [`Look::HandedOver`].
+    pub(super) async fn handover(&self, deadline: Instant) -> Outcome<Decided> {
+        loop {
+            if let Some(outcome) = self.signal.handover.lock().take() {
+                return outcome;
+            }
+            timeout_at(deadline, self.woken()).await.map_err(|_| Undecided::Unknown)?;
+        }
+    }
 }
 
 impl Drop for QueuePosition<'_> {
     fn drop(&mut self) {
-        self.schedule.with(|it| it.waiters.leave(&self.id, self.may_return, self.schedule.now()));
+        self.schedule.with(|it| it.waiters.end(&self.waiter, self.schedule.now()));
     }
 }

@@ -2,14 +2,13 @@
 
 use tenure_api::View;
 use tenure_api::frame::{Reply, Waited};
-use tenure_scheduler::Watcher;
+use tenure_scheduler::{Watcher, lease_until_ms};
 use tenure_state_machine::access::{Need, Verb};
 use tenure_state_machine::{At, Name, Record, Replay, State, Token, time, visible};
 use tokio::time::Instant;
 
 use super::read::read_at;
 use super::service::LeaderService;
-use super::waiting::lease_until_ms;
 use crate::request::admitted::Deadlines;
 use crate::request::origin::Authority;
 use crate::request::undecided::{Outcome, Undecided};

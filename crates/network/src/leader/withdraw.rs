@@ -8,13 +8,13 @@
 use std::sync::Arc;
 
 use tenure_api::frame::Decided;
+use tenure_scheduler::held_by;
 use tenure_state_machine::{Acquire, Answer, Command, Release};
 use tokio::time::Instant;
 
 use super::load::Seen;
 use super::read::read_at;
 use super::service::LeaderService;
-use super::waiting::held_by;
 use crate::request::origin::Authority;
 use crate::request::undecided::Outcome;
 
@@ -28,8 +28,8 @@ impl LeaderService {
     ) -> Outcome<Decided> {
         self.schedule.with(|it| it.withdraw(name, attempt, self.schedule.now()));
         self.proposer.tick(deadline).await?;
-        let slots = self.fetch_slots(name, limit, deadline).await?;
-        let Some((slot, token)) = held_by(&slots, attempt) else {
+        let slots = self.loader.fetch_slots(name, limit, deadline).await?;
+        let Some((slot, token)) = held_by(&slots.0, slots.1.clock_ms, attempt) else {
             return Ok(Decided { answer: Answer::Noted, at: read_at(slots.1) });
         };
         let is_fresh = self.fresh_tokens.lock().contains(token);

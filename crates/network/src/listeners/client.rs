@@ -21,7 +21,7 @@ use tenure_transport::{ReadHalf, WriteHalf};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::JoinMap;
 
@@ -305,10 +305,15 @@ impl Offeree for ForwardedRequest {
 struct PendingCommand {
     client: Arc<Client>,
     number: u64,
+    deadline: Instant,
     credential: Option<CredentialId>,
 }
 
 impl Caller for PendingCommand {
+    fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
     fn is_waiting(&self) -> bool {
         self.client.pending.is_waiting(self.number)
     }
@@ -353,7 +358,7 @@ impl PendingCommand {
 
     /// Starts a task that sends the command to the current leader, on this node or another.
     fn move_to_task(self, command: Command, has_run: bool) {
-        let Self { client, number, credential } = self;
+        let Self { client, number, credential, .. } = self;
         let Some((deadline, origin, stopwatch)) = client.pending.move_to_task(number) else {
             return;
         };
@@ -429,9 +434,7 @@ impl Client {
         permit: OwnedSemaphorePermit,
     ) -> Option<(Admitted, OwnedSemaphorePermit)> {
         let Request { id, budget_ms, forwarded, mut ask } = request;
-        if self.protocol < extension::PROTOCOL
-            && self.router.leader.state.version() >= Name::SLOTS_SINCE
-        {
+        if self.protocol < extension::PROTOCOL && self.router.state.version() >= Name::SLOTS_SINCE {
             ask.skip_slots();
         }
         let reach = if forwarded { Reach::Forwarded } else { Reach::Cluster };
@@ -481,7 +484,7 @@ impl Client {
             resources,
         });
         let credential = authority.credential();
-        let caller = PendingCommand { client: Arc::clone(self), number, credential };
+        let caller = PendingCommand { client: Arc::clone(self), number, deadline, credential };
         self.router.leader.decide(command, authority, offeree, Box::new(caller));
         None
     }
@@ -496,7 +499,7 @@ impl Client {
     async fn answer_overdue(self: &Arc<Self>) -> ! {
         loop {
             for (waiting, why) in self.pending.overdue().await {
-                let why = self.router.leader.proposer.explain(why, waiting.stopwatch.arrived);
+                let why = self.router.members.proposer.explain(why, waiting.stopwatch.arrived);
                 self.finish(waiting, Err(why.refusal()));
             }
         }

@@ -100,7 +100,7 @@ fn admit(
         let size = u64::try_from(size).unwrap_or(u64::MAX);
         return Err(Refusal::PayloadTooLarge { limit, size });
     }
-    let owner = login.and_then(|login| router.leader.gate.owner(login.origin().authority));
+    let owner = login.and_then(|login| router.gate.owner(login.origin().authority));
     router.budget.arriving.try_grow(reservation, received, size, Priority::Holder, owner)
 }
 

@@ -252,7 +252,7 @@ async fn collect(
         if size > FREE {
             let deadline = Instant::now() + app.config.request_timeout;
             let arriving = &app.router.budget.arriving;
-            let owner = app.router.leader.gate.owner(origin.authority);
+            let owner = app.router.gate.owner(origin.authority);
             arriving.grow(&mut received.reservation, size, most, priority, owner, deadline).await?;
         }
         received.bytes.extend_from_slice(&data);
@@ -271,7 +271,7 @@ impl FromRequestParts<Arc<App>> for Origin {
 /// Checks that the caller may see this node, by what the node itself knows.
 fn observe(app: &App, origin: Origin) -> Result<(), Refusal> {
     let need = Need::Cluster(ClusterVerb::Observe);
-    let checked = app.router.leader.gate.check(Some(&need), origin.authority);
+    let checked = app.router.gate.check(Some(&need), origin.authority);
     checked.inspect_err(|refusal| app.router.audit.denied(&origin, "observe", refusal))
 }
 
@@ -360,14 +360,13 @@ async fn wait(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
 async fn log_name(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
         let name = body::name(&read(&app, origin, body, Priority::Other).await?)?;
-        let leader = &app.router.leader;
+        let gate = &app.router.gate;
         // Either verb will do. This node only chooses which one the leader checks.
         let [list, get] = [Verb::List, Verb::Read].map(|verb| Need::Scope(name.scope(), verb));
-        let need =
-            if leader.gate.check(Some(&list), origin.authority).is_ok() { list } else { get };
+        let need = if gate.check(Some(&list), origin.authority).is_ok() { list } else { get };
         allow(&app, origin, "log_name", need).await?;
-        leader.gate.check_needs(NAME_KEY_SINCE).map_err(Undecided::refusal)?;
-        let name_key = leader.state.name_key().ok_or(Refusal::NoLeader)?;
+        gate.check_needs(NAME_KEY_SINCE).map_err(Undecided::refusal)?;
+        let name_key = app.state.name_key().ok_or(Refusal::NoLeader)?;
         Ok(Response::log_name(&name_key.log_name(&name)))
     };
     answer(answered.await)

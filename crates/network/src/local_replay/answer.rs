@@ -10,10 +10,11 @@ use tenure_state_machine::access::Need;
 use tenure_state_machine::{
     Acquire, AcquireVerdict, At, Command, Name, Record, Replay, State, Via, judge_acquire, time,
 };
-use tenure_storage::Applied;
+use tenure_storage::{Applied, StateStore};
 use tokio::time::sleep;
 
-use crate::leader::{LeaderService, read_at};
+use crate::leader::read_at;
+use crate::leader::waiters::Waiters;
 use crate::local_replay::bound::Bound;
 use crate::local_replay::ticks::INTERVAL;
 use crate::request::admitted::Admitted;
@@ -21,15 +22,15 @@ use crate::request::operation::Rules;
 use crate::request::origin::Authority;
 
 /// The answer to a duplicate, if this node knows it.
-pub(crate) fn answer(leader: &LeaderService, bound: &Bound, admitted: &Admitted) -> Option<Reply> {
+pub(crate) fn answer(state: &StateStore, bound: &Bound, admitted: &Admitted) -> Option<Reply> {
     let Admitted { ask, origin, .. } = admitted;
     let need = admitted.operation().rules().permission?;
-    reply(ask, &completed(leader, bound, name_of(ask)?, &need, origin.authority)?)
+    reply(ask, &completed(state, bound, name_of(ask)?, &need, origin.authority)?)
 }
 
 /// For each command of a batch, its answer if this node knows it.
 pub(crate) fn batch(
-    leader: &LeaderService,
+    state: &StateStore,
     bound: &Bound,
     commands: &[Command],
     authority: Authority,
@@ -41,7 +42,7 @@ pub(crate) fn batch(
         };
         let need = Rules::of(command).permission?;
         let Decided { answer, at } =
-            decide(acquire, &completed(leader, bound, &acquire.name, &need, authority)?)?;
+            decide(acquire, &completed(state, bound, &acquire.name, &need, authority)?)?;
         Some(Decided { answer, at: At { via: Some(Via::Local), ..at } })
     });
     known.collect()
@@ -57,7 +58,7 @@ struct Completed {
 
 /// The record, if this node may answer by it. If it could with a newer bound, it also asks for a tick.
 fn completed(
-    leader: &LeaderService,
+    state: &StateStore,
     bound: &Bound,
     name: &Name,
     need: &Need<'_>,
@@ -68,12 +69,12 @@ fn completed(
     }
     let latest_ms = bound.latest_ms();
     // A caller is refused before the record is read.
-    let clock_ms = latest_ms.unwrap_or_else(|| leader.state.applied().clock_ms);
-    if !is_allowed(leader, need, authority, clock_ms) {
+    let clock_ms = latest_ms.unwrap_or_else(|| state.applied().clock_ms);
+    if !is_allowed(state, need, authority, clock_ms) {
         return None;
     }
     // The router has loaded it, unless the disk is slow.
-    let (record, applied) = leader.state.read_cached(name)?;
+    let (record, applied) = state.read_cached(name)?;
     let record = record?;
     let State::Complete { expires_ms, .. } = &record.state else { return None };
     bound.want();
@@ -82,16 +83,21 @@ fn completed(
 }
 
 /// Returns when this node knows the answer to a request that waits.
-pub(crate) async fn wait(leader: &LeaderService, bound: &Bound, admitted: &Admitted) -> Reply {
+pub(crate) async fn wait(
+    state: &StateStore,
+    waiters: &Waiters,
+    bound: &Bound,
+    admitted: &Admitted,
+) -> Reply {
     let place = name_of(&admitted.ask)
-        .and_then(|name| leader.waiters.watch(name, Watcher::OfState, admitted.owner).ok());
+        .and_then(|name| waiters.watch(name, Watcher::OfState, admitted.owner).ok());
     let (Some(place), false) = (place, bound.fresh().is_zero()) else {
         // The leader answers alone.
         return std::future::pending().await;
     };
     loop {
         // Look after registering, so that no change is missed.
-        if let Some(reply) = answer(leader, bound, admitted) {
+        if let Some(reply) = answer(state, bound, admitted) {
             return reply;
         }
         // The bound must be there when the completion comes.
@@ -104,14 +110,9 @@ pub(crate) async fn wait(leader: &LeaderService, bound: &Bound, admitted: &Admit
 }
 
 /// A credential that expires before the bound may have expired.
-fn is_allowed(
-    leader: &LeaderService,
-    need: &Need<'_>,
-    authority: Authority,
-    clock_ms: u64,
-) -> bool {
+fn is_allowed(state: &StateStore, need: &Need<'_>, authority: Authority, clock_ms: u64) -> bool {
     let Authority::Client(principal) = authority else { return true };
-    let access = leader.state.access();
+    let access = state.access();
     access.grants(principal.as_ref(), clock_ms).is_some_and(|grants| grants.allow(need))
 }
 

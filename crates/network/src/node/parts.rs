@@ -19,9 +19,9 @@ use crate::config::{Config, Policy, Profile};
 use crate::error::StartError;
 use crate::leader::LeaderService;
 use crate::leader::gate::Gate;
+use crate::leader::load::Loader;
 use crate::leader::offers::Offers;
 use crate::leader::propose::{self, Proposer};
-use crate::leader::rates::Rates;
 use crate::leader::read_index::ReadIndex;
 use crate::leader::schedule::Schedule;
 use crate::leader::waiters::Waiters;
@@ -78,7 +78,6 @@ pub(super) struct Core {
     bound: Arc<Bound>,
     waiters: Arc<Waiters>,
     gate: Arc<Gate>,
-    schedule: Arc<Schedule>,
     fresh_tokens: Arc<Mutex<FreshTokens>>,
     metrics: Arc<Metrics>,
     outcomes: Arc<Outcomes>,
@@ -148,7 +147,7 @@ impl Core {
         let proposer = Proposer::start(propose::Task {
             raft: raft.clone(),
             gate: Arc::clone(&gate),
-            schedule: Arc::clone(&schedule),
+            schedule,
             offers: Arc::clone(&offers),
             metrics: Arc::clone(&metrics),
             times: log.times(),
@@ -163,7 +162,6 @@ impl Core {
             bound,
             waiters,
             gate,
-            schedule,
             fresh_tokens,
             metrics,
             outcomes,
@@ -199,18 +197,17 @@ impl Core {
             added: Arc::default(),
         };
         Arc::new(Router {
-            leader: Arc::new(LeaderService {
-                state: state.clone(),
+            leader: Arc::new(LeaderService::new(
+                Arc::clone(&self.gate),
                 read_index,
-                time: Arc::clone(time),
-                proposer: proposer.clone(),
-                waiters: Arc::clone(waiters),
-                gate: Arc::clone(&self.gate),
-                schedule: Arc::clone(&self.schedule),
-                fresh_tokens: Arc::clone(&self.fresh_tokens),
-                rates: Rates::default(),
-                quota_set: tokio::sync::Notify::new(),
-            }),
+                proposer.clone(),
+                Arc::clone(waiters),
+                Arc::clone(&self.fresh_tokens),
+            )),
+            state: state.clone(),
+            gate: Arc::clone(&self.gate),
+            loader: Loader::new(Arc::clone(&self.gate)),
+            waiters: Arc::clone(waiters),
             bound: Arc::clone(bound),
             is_damaged: self.board.report().is_damaged,
             members,
@@ -249,7 +246,7 @@ impl Core {
     pub(super) fn app(&self, router: &Arc<Router>, process: Option<Arc<dyn Process>>) -> Arc<App> {
         let Self { config, security, disk, log, state, time, .. } = self;
         let Self { waiters, metrics, dialler, raft, .. } = self;
-        let logins = Arc::new(Logins::new(Arc::clone(&router.leader), Arc::clone(&router.usage)));
+        let logins = Arc::new(Logins::new(Arc::clone(&router.gate), Arc::clone(&router.usage)));
         let calendar = Arc::new(Calendar::new(state, log, time));
         Arc::new(App {
             router: Arc::clone(router),

@@ -5,26 +5,26 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::leader::LeaderService;
 use crate::listeners::places::Port;
 use crate::request::origin::Authority;
+use crate::router::Router;
 
 /// Pause between two checks. Many changes in a row then wake the waiters only a few times.
 const EVERY: Duration = Duration::from_millis(500);
 
-pub(super) async fn run(leader: Arc<LeaderService>, ports: [Arc<Port>; 2]) {
-    let mut known = leader.state.access();
+pub(super) async fn run(router: Arc<Router>, ports: [Arc<Port>; 2]) {
+    let mut known = router.state.access();
     loop {
         sleep(EVERY).await;
-        let access = leader.state.access();
+        let access = router.state.access();
         if Arc::ptr_eq(&access, &known) {
             continue;
         }
         known = access;
         for port in &ports {
-            port.demote(|caller| leader.gate.check(None, Authority::Client(Some(caller))).is_ok());
+            port.demote(|caller| router.gate.check(None, Authority::Client(Some(caller))).is_ok());
         }
         // Each waiter checks its credential when it wakes.
-        leader.waiters.wake_all();
+        router.waiters.wake_all();
     }
 }

@@ -19,11 +19,12 @@ use crate::regions::{publish, timing};
 impl Node {
     pub(super) fn spawn_upkeep(&self) {
         let App { router, members, state, raft, log, time, config, board, .. } = &*self.shared;
-        let (leader, proposer) = (&router.leader, members.proposer.clone());
-        self.spawn(first_admin::run(Arc::clone(leader)));
-        self.spawn(quotas::count(Arc::clone(leader)));
-        self.spawn(purge::run(state.clone(), Arc::clone(time), proposer, config.purge_interval));
-        self.spawn(idle::run(Arc::clone(leader), self.idle_tick));
+        let gate = &router.gate;
+        let proposer = || members.proposer.clone();
+        self.spawn(first_admin::run(Arc::clone(gate), proposer()));
+        self.spawn(quotas::count(Arc::clone(&router.leader), Arc::clone(gate), proposer()));
+        self.spawn(purge::run(state.clone(), Arc::clone(time), proposer(), config.purge_interval));
+        self.spawn(idle::run(Arc::clone(gate), proposer(), self.idle_tick));
         self.spawn(Arc::clone(&self.shared.calendar).run());
         self.spawn(scrub::run(Arc::clone(&self.shared.scrubs)));
         // A sweep would meet the damage, and stop the node again.
@@ -36,7 +37,7 @@ impl Node {
             log: log.clone(),
             measured: Arc::clone(&self.shared.measured),
             roles: router.roles.clone(),
-            disk_full: Arc::clone(&leader.gate.disk_full),
+            disk_full: Arc::clone(&gate.disk_full),
         };
         self.spawn(autopilot.run());
         let interval = config.snapshot_entries;

@@ -38,6 +38,8 @@ use super::turns::Turns;
 pub(crate) const UNIT: usize = 1024;
 /// Most large answers that are encoded at the same time. It leaves the other cores to Raft.
 const ENCODERS: usize = 2;
+/// One listing may read the store for each this many bytes of the budget. It holds about 8 MiB meanwhile.
+const BYTES_PER_LISTING: usize = 32 * 1024 * 1024;
 /// One part in this many of a request pool is reserved for holders.
 const HOLDERS_SHARE: usize = 8;
 /// The `retry_after_ms` of a refusal for overload.
@@ -52,6 +54,8 @@ pub(crate) struct Budget {
     /// Permits to encode large answers.
     pub(crate) encoders: Semaphore,
     pub(crate) decoders: Turns,
+    /// Permits to read a page of a listing. The store reads the results, although the page omits them.
+    pub(crate) listings: Arc<Semaphore>,
 }
 
 impl Budget {
@@ -63,6 +67,7 @@ impl Budget {
             answers: Pool::new(bytes / 4),
             encoders: Semaphore::new(ENCODERS),
             decoders: Turns::new(),
+            listings: Arc::new(Semaphore::new((bytes / BYTES_PER_LISTING).max(2))),
         }
     }
 }

@@ -40,10 +40,10 @@ impl Router {
         origin: Origin,
     ) -> Result<Admitted, Refusal> {
         let (arrived, is_authorized) = (Instant::now(), self.serves());
-        let owner = self.leader.gate.owner(origin.authority);
+        let owner = self.gate.owner(origin.authority);
         let operation = Operation::of(&ask, extension.as_ref());
         let allowed = || match is_authorized {
-            true => self.leader.gate.authorize(operation, origin.authority),
+            true => self.gate.authorize(operation, origin.authority),
             // The leader decides.
             false => Ok(()),
         };
@@ -89,10 +89,8 @@ impl Router {
     fn check_rate(&self, origin: &Origin, count: usize, priority: Priority) -> Result<(), Refusal> {
         let Authority::Client(Some(principal)) = &origin.authority else { return Ok(()) };
         let is_limited = || {
-            let operates = self
-                .leader
-                .gate
-                .check(Some(&Need::Cluster(ClusterVerb::Operate)), origin.authority);
+            let operates =
+                self.gate.check(Some(&Need::Cluster(ClusterVerb::Operate)), origin.authority);
             matches!(operates, Err(Refusal::PermissionDenied { .. }))
                 && origin.reach != Reach::Forwarded
                 && priority == Priority::Other

@@ -70,7 +70,7 @@ impl Router {
             false if self.avoids_reads() => return 0,
             false => deadlines.answer.min(Instant::now() + OWN_DISK),
         };
-        self.leader.load_for(ask, origin.authority, deadline).await
+        self.loader.load_for(ask, origin.authority, deadline).await
     }
 
     /// Counts an answer, and audits it.
@@ -100,7 +100,7 @@ impl Router {
             return Ok(encode());
         }
         let _turn = self.budget.encoders.acquire().await;
-        let encoded = self.leader.state.blocking(move |_| Ok(encode())).await;
+        let encoded = self.state.blocking(move |_| Ok(encode())).await;
         encoded.map_err(|_| Refusal::OutcomeUnknown)
     }
 }

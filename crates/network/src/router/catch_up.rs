@@ -39,7 +39,7 @@ pub(crate) async fn catch_up(router: &Arc<Router>) -> Result<(), Refusal> {
 
 /// Returns once this node has applied the log through `index`.
 pub(crate) async fn apply_through(router: &Router, index: u64) -> Result<(), Refusal> {
-    let mut applied = router.leader.state.watch_applied();
+    let mut applied = router.state.watch_applied();
     let reached = applied.wait_for(|applied| applied.index >= index);
     match timeout(CATCH_UP, reached).await {
         Ok(Ok(_)) => Ok(()),

@@ -12,14 +12,15 @@ impl Router {
     pub(super) async fn decide(&self, admitted: &Admitted) -> Result<Reply, Undecided> {
         let Admitted { ask, deadlines, origin, .. } = admitted;
         if let Ask::Change(change) = ask {
-            let allowed = self.leader.gate.authorize(admitted.operation(), origin.authority);
+            let allowed = self.gate.authorize(admitted.operation(), origin.authority);
             allowed.map_err(Undecided::Refused)?;
             return Box::pin(self.members.change(change, deadlines.answer)).await;
         }
         if let Ask::Erase(request) = ask {
-            let allowed = self.leader.gate.authorize(admitted.operation(), origin.authority);
+            let allowed = self.gate.authorize(admitted.operation(), origin.authority);
             allowed.map_err(Undecided::Refused)?;
-            let erased = erase::run(&self.leader, &self.members, request, deadlines.answer);
+            let erased =
+                erase::run(&self.leader, &self.gate, &self.members, request, deadlines.answer);
             return Box::pin(erased).await;
         }
         if self.result_limits.are_exceeded_by(ask) {

@@ -1,7 +1,13 @@
 //! Forwards requests to the leader, for clients that asked another node.
+//!
+//! Each range of sizes has its own connections, so no heartbeat waits for the transfer of a result.
+
+mod line;
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,14 +19,23 @@ use tenure_api::{Cause, NodeAddress};
 use tenure_transport::{Connection, DialTimeouts, Dialler, Envelope, Sender};
 use tokio::time::{Instant, timeout_at};
 
+use self::line::Line;
 use crate::raft::identity::{self, Identity};
 use crate::request::admitted::Admitted;
+use crate::request::budget::overloaded;
+use crate::request::operation::commands;
 use crate::request::origin::{Authority, Origin};
 use crate::request::undecided::Undecided;
+use crate::request::weight;
 use crate::router::early::Early;
 
-/// Most connections to the leader. Each carries some thousand requests, including long waits.
+/// Maximum connections of a lane. Each carries some thousand requests, including long waits.
 const CONNECTIONS: usize = 32;
+/// The maximum bytes of a request in the first two lanes: of a single command with a small result, and of
+/// a batch without results.
+const LANE_BYTES: [usize; 2] = [2 * 1024, 32 * 1024];
+/// A connection that has written nothing for this long is not just slow.
+const STALLED: Duration = Duration::from_secs(2);
 
 /// The connections to the leader. All forwarded requests share them.
 #[derive(Debug)]
@@ -31,10 +46,39 @@ pub(crate) struct Forwarder {
     /// How this node asks for offers. None if it has no region.
     introduction: Option<handshake::Forwarder>,
     early: Early,
-    connections: Mutex<Vec<Arc<Connection>>>,
-    dials: Mutex<HashMap<String, Arc<Dial>>>,
+    /// From the smallest requests to the largest.
+    lanes: [Lane; 3],
     /// The leader that has last failed a request, when, and why.
     obstacle: Mutex<Option<(u64, Instant, Cause)>>,
+}
+
+/// The connections for requests of one size.
+#[derive(Debug, Default)]
+struct Lane {
+    connections: Mutex<Vec<Arc<Link>>>,
+    dials: Mutex<HashMap<String, Arc<Dial>>>,
+}
+
+/// A connection, and the requests that wait to be written to it.
+#[derive(Debug)]
+struct Link {
+    connection: Connection,
+    line: Arc<Line>,
+}
+
+impl Lane {
+    /// A connection to the leader that is not full. If all are full and no more are allowed, the
+    /// last one.
+    fn current(&self, leader: &NodeAddress) -> Option<Arc<Link>> {
+        let mut links = self.connections.lock();
+        links.retain(|link| {
+            let open = &link.connection;
+            open.address() == leader.rpc && open.node_id() == leader.id && !open.is_closed()
+        });
+        let roomy = links.iter().find(|link| !link.connection.is_full());
+        let last = links.last().filter(|_| links.len() >= CONNECTIONS);
+        roomy.or(last).cloned()
+    }
 }
 
 /// Locked by the request that dials an address, so that the others wait and do not dial too. Holds
@@ -57,8 +101,7 @@ impl Forwarder {
             identity,
             timeouts: DialTimeouts { connect: timeout, hello: timeout },
             net,
-            connections: Mutex::default(),
-            dials: Mutex::default(),
+            lanes: Default::default(),
             obstacle: Mutex::default(),
         }
     }
@@ -104,11 +147,14 @@ impl Forwarder {
         deadline: Instant,
         details: &Mutex<Vec<Detail>>,
     ) -> Result<Reply, Undecided> {
-        let connection = timeout_at(deadline, self.connection(leader)).await;
-        let Ok(Some(connection)) = connection else {
+        let lane = self.lane(weight::request(&ask));
+        let Ok(Some(link)) = timeout_at(deadline, self.link(lane, leader)).await else {
             self.note(leader, Cause::Unreachable);
             return Err(Undecided::NotProposed);
         };
+        let Link { connection, line } = &*link;
+        let turn = line.enter(connection, origin.authority.credential(), commands(&ask), deadline);
+        let turn = timeout_at(deadline, turn).await.map_err(|_| congested(connection))?;
         let budget = deadline.saturating_duration_since(Instant::now());
         let sender = match origin.authority {
             Authority::Full | Authority::Open => Sender::Forwarded,
@@ -123,7 +169,14 @@ impl Forwarder {
         let mut envelope = Envelope::from(sender);
         envelope.trace = origin.span.map(|span| span.own);
         (envelope.extension, envelope.offered) = (extension, offered);
-        let call = connection.call_with(envelope, ask, budget);
+        let mut written = pin!(connection.call_with(envelope, ask, budget));
+        let mut turn = Some(turn);
+        // The first poll puts the request into the connection's buffer.
+        let call = poll_fn(|context| {
+            let polled = written.as_mut().poll(context);
+            drop(turn.take());
+            polled
+        });
         let answered = match expected {
             None => call.await,
             // The first answer counts.
@@ -146,16 +199,13 @@ impl Forwarder {
         }
     }
 
-    /// A connection to the leader that is not full. If all are full and no more are allowed, the
-    /// last one.
-    fn current(&self, leader: &NodeAddress) -> Option<Arc<Connection>> {
-        let mut connections = self.connections.lock();
-        connections.retain(|open| {
-            open.address() == leader.rpc && open.node_id() == leader.id && !open.is_closed()
-        });
-        let roomy = connections.iter().find(|open| !open.is_full());
-        let last = connections.last().filter(|_| connections.len() >= CONNECTIONS);
-        roomy.or(last).cloned()
+    fn lane(&self, bytes: usize) -> &Lane {
+        let [small, medium, large] = &self.lanes;
+        match LANE_BYTES {
+            [limit, _] if bytes <= limit => small,
+            [_, limit] if bytes <= limit => medium,
+            _ => large,
+        }
     }
 
     /// Checks the node and its incarnation. A cluster that was begun anew at the leader's address has
@@ -169,17 +219,17 @@ impl Forwarder {
         Err(io::Error::other(format!("node {} is not of this node's incarnation", leader.id)))
     }
 
-    async fn connection(&self, leader: &NodeAddress) -> Option<Arc<Connection>> {
-        if let Some(open) = self.current(leader) {
+    async fn link(&self, lane: &Lane, leader: &NodeAddress) -> Option<Arc<Link>> {
+        if let Some(open) = lane.current(leader) {
             return Some(open);
         }
         let asked = Instant::now();
         let dial = {
-            let mut dials = self.dials.lock();
+            let mut dials = lane.dials.lock();
             Arc::clone(dials.entry(leader.rpc.clone()).or_default())
         };
         let mut failed = dial.lock().await;
-        if let Some(open) = self.current(leader) {
+        if let Some(open) = lane.current(leader) {
             return Some(open);
         }
         if failed.is_some_and(|failed| failed >= asked) {
@@ -193,10 +243,9 @@ impl Forwarder {
             .and_then(|connection| self.check(leader, &connection).map(|()| connection));
         match dialled {
             Ok(connection) => {
-                let connection = Arc::new(connection);
-                let mut open = self.connections.lock();
-                open.push(Arc::clone(&connection));
-                Some(connection)
+                let link = Arc::new(Link { connection, line: Line::new() });
+                lane.connections.lock().push(Arc::clone(&link));
+                Some(link)
             }
             Err(error) => {
                 tracing::debug!(%error, "the leader could not be reached");
@@ -205,4 +254,12 @@ impl Forwarder {
             }
         }
     }
+}
+
+/// Why a request has had no turn until its deadline. A leader that reads nothing may be gone.
+fn congested(connection: &Connection) -> Undecided {
+    if connection.has_written_within(STALLED) {
+        return Undecided::Refused(overloaded("this node's link to the leader is full"));
+    }
+    Undecided::NotProposed
 }

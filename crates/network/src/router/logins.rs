@@ -17,7 +17,7 @@ use tenure_api::Refusal;
 use tenure_state_machine::access::{ClusterVerb, Need, Principal};
 use tokio::time::Instant;
 
-use crate::leader::LeaderService;
+use crate::leader::gate::Gate;
 use crate::request::origin::{Authority, Origin, Reach};
 use crate::request::usage::Usage;
 
@@ -37,7 +37,7 @@ const REMEMBERED: usize = 10_000;
 #[derive(Debug)]
 pub(crate) struct Logins {
     /// Knows which credentials are valid.
-    leader: Arc<LeaderService>,
+    gate: Arc<Gate>,
     failures: Mutex<Failures>,
     usage: Arc<Usage>,
 }
@@ -94,8 +94,8 @@ impl Failures {
 }
 
 impl Logins {
-    pub(crate) fn new(leader: Arc<LeaderService>, usage: Arc<Usage>) -> Self {
-        Self { leader, failures: Mutex::default(), usage }
+    pub(crate) fn new(gate: Arc<Gate>, usage: Arc<Usage>) -> Self {
+        Self { gate, failures: Mutex::default(), usage }
     }
 }
 
@@ -132,13 +132,13 @@ impl Login {
 
     /// Whether the credential is valid by what this node has applied.
     pub(crate) fn is_authenticated(&self) -> bool {
-        self.logins.leader.gate.check(None, self.authority).is_ok()
+        self.logins.gate.check(None, self.authority).is_ok()
     }
 
     /// Whether the credential is an operator's by what this node has applied.
     pub(crate) fn operates(&self) -> bool {
         let need = Need::Cluster(ClusterVerb::Operate);
-        self.logins.leader.gate.check(Some(&need), self.authority).is_ok()
+        self.logins.gate.check(Some(&need), self.authority).is_ok()
     }
 
     /// Checks that the caller may send a request now, and notes the use of its credential.

@@ -22,7 +22,7 @@ impl Router {
         acquires: &[Command],
         origin: Origin,
     ) -> Result<(Known, Reservations), Refusal> {
-        let allowed = self.leader.gate.authorize_all(acquires, origin.authority);
+        let allowed = self.gate.authorize_all(acquires, origin.authority);
         if allowed.is_err() {
             // The credential may be too new for this node, so only the leader refuses it.
             let deadline = Instant::now() + self.request_timeout;
@@ -37,7 +37,7 @@ impl Router {
         let mut reservation =
             self.budget.answers.take(expected, admitted.owner, admitted.deadlines.answer).await?;
         let replays = match self.may_replay(&origin) {
-            true => local_replay::batch(&self.leader, &self.bound, acquires, origin.authority),
+            true => local_replay::batch(&self.state, &self.bound, acquires, origin.authority),
             false => vec![None; acquires.len()],
         };
         let each = allowed.unwrap_or_default().into_iter().zip(replays).enumerate();

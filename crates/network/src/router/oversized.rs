@@ -131,13 +131,13 @@ impl Router {
 
     async fn has_mark(&self, command: &Command, oversized: Oversized, deadline: Instant) -> bool {
         let Some(name) = command.names().first() else { return false };
-        let Ok((Some(record), _)) = self.leader.fetch(name, deadline).await else { return false };
+        let Ok((Some(record), _)) = self.loader.fetch(name, deadline).await else { return false };
         matches!(&record.state, State::Complete { payload: Some(it), .. } if *it == oversized.mark())
     }
 
     fn report_oversized(&self, command: &Command, pattern: &ScopePattern, oversized: Oversized) {
         self.monitor.metrics.count_oversized(pattern, 1);
-        let (name_key, mut lines) = (self.leader.state.name_key(), self.result_limits.lines.lock());
+        let (name_key, mut lines) = (self.state.name_key(), self.result_limits.lines.lock());
         if let Some(name) = command.names().first().filter(|_| lines.admits()) {
             let record = name_key.map_or_else(|| name.to_string(), |key| key.log_name(name));
             let (Oversized { size, limit, .. }, left_out) = (oversized, lines.take_left_out());

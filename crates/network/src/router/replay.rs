@@ -29,7 +29,7 @@ impl Router {
     ) -> Result<(Reply, Via), Refusal> {
         let origin = &admitted.origin;
         let known = match self.may_replay(origin) {
-            true => local_replay::batch(&self.leader, &self.bound, commands, origin.authority),
+            true => local_replay::batch(&self.state, &self.bound, commands, origin.authority),
             false => Vec::new(),
         };
         if known.iter().all(Option::is_none) {
@@ -78,7 +78,7 @@ impl Router {
                 biased;
                 // The request waits here now. With its watcher it would count as two waiters.
                 () = leads => None,
-                reply = local_replay::wait(&self.leader, &self.bound, admitted) => Some(reply),
+                reply = local_replay::wait(&self.state, &self.waiters, &self.bound, admitted) => Some(reply),
             }
         };
         tokio::select! {

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::local_replay;
 use crate::raft::roles::Roles;
 use crate::request::admitted::{Admitted, Deadlines};
+use crate::request::operation::Completes;
 use crate::request::origin::Reach;
 use crate::request::undecided::{PAUSE, Undecided};
 use crate::router::{Router, stale};
@@ -41,7 +42,7 @@ impl Router {
             Ask::Batch(commands) => return Box::pin(self.replay_batch(admitted, commands)).await,
             _ => {
                 if admitted.extension.is_none() && self.may_replay(&admitted.origin) {
-                    if let Some(reply) = local_replay::answer(&self.leader, &self.bound, admitted) {
+                    if let Some(reply) = local_replay::answer(&self.state, &self.bound, admitted) {
                         return Ok((reply, Via::Local));
                     }
                     if admitted.deadlines.wait.is_some() && !self.serves() {
@@ -76,7 +77,8 @@ impl Router {
         let Admitted { ask, deadlines, origin, .. } = admitted;
         let mut roles = self.roles.clone();
         loop {
-            if self.stopping.is_cancelled() {
+            // The caller of a complete may have left, and then nobody would resend it.
+            if self.stopping.is_cancelled() && Completes::of(ask) != Completes::All {
                 return Err(Refusal::ShuttingDown);
             }
             let now = roles.borrow_and_update().clone();
@@ -113,7 +115,7 @@ impl Router {
         // of date. So if the leader's build knows the command, the leader decides whether the
         // cluster allows it.
         let needed = admitted.operation().rules().since;
-        if let Err(refused) = self.leader.gate.check_needs(needed) {
+        if let Err(refused) = self.gate.check_needs(needed) {
             let knows = |build: Build| needed.0 <= build.max;
             if !self.members.build_of(leader.id).is_some_and(knows) {
                 return Err(refused);

@@ -1,6 +1,7 @@
 //! Listings and stale reads: they read this node's own state, and say at which log index.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::frame::{Ask, List, Phase, Records, Reply};
@@ -72,7 +73,7 @@ pub(super) async fn all_scopes(
     if via != Via::Leader && !may_be_stale {
         return Err(Refusal::NoLeader);
     }
-    Ok((self::records(&router.leader.state, records, grants).await?, via))
+    Ok((self::records(router, records, grants).await?, via))
 }
 
 /// Reads one record.
@@ -82,7 +83,7 @@ pub(super) async fn get(
     name: &Name,
 ) -> Result<Reply, Refusal> {
     authorize(router, admitted).await?;
-    let read = router.leader.fetch(name, admitted.deadlines.answer).await;
+    let read = router.loader.fetch(name, admitted.deadlines.answer).await;
     let (record, applied) = read.map_err(Undecided::refusal)?;
     let view = visible(record, applied.clock_ms).map(|record| View::from(&*record));
     Ok(Reply::Record { view, at: read_at(applied) })
@@ -96,7 +97,7 @@ pub(crate) async fn refresh_clock(router: &Router, origin: Origin, deadline: Ins
     if router.serves() {
         return router.leader.refresh_clock(soon).await;
     }
-    let Some(leader) = router.other_leader().filter(|_| router.leader.clock_is_old()) else {
+    let Some(leader) = router.other_leader().filter(|_| router.gate.clock_is_old()) else {
         return;
     };
     // The leader moves the clock for this, and says at which index.
@@ -104,7 +105,7 @@ pub(crate) async fn refresh_clock(router: &Router, origin: Origin, deadline: Ins
     let origin = Origin { authority: Authority::Full, ..origin };
     let listed = router.forwarder.forward(&leader, Ask::Records(first), &origin, soon).await;
     if let Ok(Reply::Records { at, .. }) = listed {
-        let mut applied = router.leader.state.watch_applied();
+        let mut applied = router.state.watch_applied();
         let _ = timeout_at(soon, applied.wait_for(|applied| applied.index >= at.index)).await;
     }
 }
@@ -119,7 +120,7 @@ pub(super) async fn list(
     Box::pin(refresh_clock(router, admitted.origin, admitted.deadlines.answer)).await;
     let via = via_own_state(router, admitted.deadlines).await;
     let list = list.clone();
-    let read = router.leader.state.blocking(move |state| {
+    let read = scan(router, move |state| {
         let stored = |key: &str| {
             let mut stored = Name::scope_prefix(&list.scope);
             stored.extend_from_slice(key.as_bytes());
@@ -140,12 +141,12 @@ pub(super) async fn list(
 /// Reads one page of the records in all scopes. With `grants`, shows nothing of the scopes that they
 /// do not allow to list, and passes over them.
 async fn records(
-    state: &StateStore,
+    router: &Router,
     records: &Records,
     grants: Option<Grants>,
 ) -> Result<Reply, Refusal> {
     let Records { state: phase, older_than_ms, page_size, after } = records.clone();
-    let read = state.blocking(move |state| {
+    let read = scan(router, move |state| {
         let is_hidden = |name: &Name| {
             let need = Need::Scope(name.scope(), Verb::List);
             grants.as_ref().is_some_and(|grants| !grants.allow(&need))
@@ -166,6 +167,19 @@ async fn records(
         }
     });
     read.await.map_err(|error| internal(&error))
+}
+
+/// Reads a page on another thread, when there is memory for it.
+async fn scan(
+    router: &Router,
+    read: impl FnOnce(&StateStore) -> io::Result<Reply> + Send + 'static,
+) -> io::Result<Reply> {
+    let permit = Arc::clone(&router.budget.listings).acquire_owned().await;
+    // The thread keeps the permit, because it goes on when the caller has left.
+    router
+        .state
+        .blocking(move |state| permit.map_err(io::Error::other).and_then(|_held| read(state)))
+        .await
 }
 
 /// Where the next scope can begin that the grants allow to list. `scope` is one that they do not.

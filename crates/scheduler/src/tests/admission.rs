@@ -167,3 +167,32 @@ fn a_complete_of_the_minimum_weight_costs_no_lookup() {
     let fits = 4096 - complete("a", 1, 0).size();
     assert_eq!([fits, fits + 1].map(|bytes| needs_record(&complete("a", 1, bytes))), [false, true]);
 }
+
+#[test]
+fn a_proposal_that_would_commit_too_late_yields_to_newer_ones_but_is_not_shed() {
+    // Commits take 800 ms, so the next one is expected within 1000 ms.
+    for (command, left_ms, expected) in [
+        (extend("a"), [999, 1000, 1000], [4, 3, 2]),
+        (extend("a"), [1000, 1000, 1000], [2, 3, 4]),
+        (extend("a"), [100, 200, 300], [4, 3, 2]),
+        (complete("a", 1, 0), [999, 1000, 1000], [4, 3, 2]),
+    ] {
+        let mut leader = Leader::new();
+        leader.submit(vec![extend("a")]);
+        leader.send().unwrap();
+        leader.now += ms(800);
+        leader.commit();
+        leader.left.1 = (2..).zip(left_ms.map(|left| leader.now + ms(left))).collect();
+        (0..3).for_each(|_| _ = leader.submit(vec![command.clone()]));
+        assert_eq!(leader.send().unwrap(), expected, "{left_ms:?}");
+        assert_eq!(leader.rejected, []);
+    }
+}
+
+#[test]
+fn a_large_complete_keeps_its_turn_after_its_deadline_because_its_resend_takes_it() {
+    let mut leader = Leader::new();
+    leader.left.1.insert(1, leader.now - ms(1));
+    (1..=2).for_each(|token| _ = leader.submit(vec![complete("a", token, 5000)]));
+    assert_eq!(leader.send().unwrap(), [1, 2]);
+}

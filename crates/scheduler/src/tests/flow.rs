@@ -136,3 +136,55 @@ fn a_measured_window_outlasts_a_short_pause_but_not_a_long_one() {
         assert_eq!(std::iter::from_fn(|| leader.flush()).count(), entries, "{pause} ms");
     }
 }
+
+#[test]
+fn the_window_follows_disks_that_slow_down_under_load_up_to_a_limit() {
+    // The reported sync time, the delay of a commit, and the entries in flight in the end.
+    for (sync, delay, entries) in [(0, 800, 2), (400, 800, 8), (2000, 4000, 2)] {
+        let mut leader = Leader::new();
+        leader.scheduler.set_sync(ms(sync));
+        (1..=200).for_each(|token| _ = leader.submit(vec![complete("a", token, MB)]));
+        let mut sent = 0;
+        for _ in 0..12 {
+            sent = std::iter::from_fn(|| leader.flush()).count();
+            leader.now += ms(delay);
+            (0..sent).for_each(|_| drop(leader.commit()));
+        }
+        assert_eq!(sent.min(8), entries, "{sync} ms");
+    }
+}
+
+#[test]
+fn on_a_slow_link_entries_and_the_window_shrink_below_the_size_of_an_entry() {
+    // 100 kB per second.
+    let mut leader = Leader::new();
+    let mut tokens = 1..;
+    let mut in_flight = 0;
+    for queued in [3, 50, 50, 50] {
+        tokens
+            .by_ref()
+            .take(queued)
+            .for_each(|it| _ = leader.submit(vec![complete("a", it, 10_000)]));
+        let entries: Vec<_> = std::iter::from_fn(|| leader.flush()).collect();
+        in_flight = entries.concat().len();
+        for entry in entries {
+            leader.now += ms(100) * u32::try_from(entry.len()).unwrap();
+            leader.commit();
+        }
+    }
+    assert!((2..=5).contains(&in_flight), "{in_flight} results");
+}
+
+#[test]
+fn a_cautious_burst_begins_small_and_soon_fills_a_fast_link() {
+    let mut leader = Leader::new();
+    leader.scheduler.set_cautious(true);
+    (1..=500).for_each(|token| _ = leader.submit(vec![complete("a", token, 10_000)]));
+    let [first, second] = [(); 2].map(|()| {
+        let entries: Vec<_> = std::iter::from_fn(|| leader.flush()).collect();
+        leader.now += ms(2);
+        entries.iter().for_each(|_| drop(leader.commit()));
+        entries.concat().len()
+    });
+    assert!(first == 4 && second > 200, "{first}, and then {second}");
+}

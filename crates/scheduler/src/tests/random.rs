@@ -13,23 +13,26 @@ struct World {
     leader: Leader,
     records: Records,
     /// By attempt, which is also the handle and the order of arrival.
-    waiting: BTreeMap<u64, AcquirerId>,
+    waiting: BTreeMap<u64, Waiter>,
+    /// The waiter that waits for each proposal.
+    proposed: BTreeMap<u64, u64>,
+    /// The outcomes of handovers whose waiters have not looked yet.
+    delivered: BTreeMap<u64, Ending>,
+    /// The waiters that have seen their handover, and wait for its outcome.
+    handed_over: BTreeSet<u64>,
     withdrawn: BTreeSet<u64>,
     /// Submitted, and not returned yet.
     open: BTreeSet<u64>,
     counts: BTreeMap<&'static str, u64>,
 }
 
-/// The request of every handover.
-const HANDOVER: u64 = u64::MAX;
-
 impl World {
     fn count(&mut self, event: &'static str) {
         *self.counts.entry(event).or_default() += 1;
     }
 
-    fn slots(&mut self) -> Vec<Option<Record>> {
-        (0..SLOTS).map(|slot| self.records.get(&name("a").slot(slot))).collect()
+    fn slots(&mut self) -> Vec<Option<Arc<Record>>> {
+        self.records.slots(SLOTS)
     }
 
     fn slots_of(&mut self, number: u64) -> usize {
@@ -45,45 +48,85 @@ impl World {
     }
 
     fn join(&mut self, number: u64) {
-        let waiters = &mut self.leader.scheduler.waiters;
-        let id = waiters.join(&attempt("a", number), SLOTS.into(), number, 0, self.leader.now);
-        self.waiting.insert(number, id);
-        self.look(number);
+        let waiter = self.leader.waiter(number, SLOTS.into());
+        self.leave(number);
+        self.waiting.insert(number, waiter);
+        self.look(number, false);
     }
 
     fn leave(&mut self, number: u64) {
-        let id = self.waiting.remove(&number).unwrap();
-        self.leader.scheduler.waiters.leave(&id, false, self.leader.now);
+        let Some(waiter) = self.waiting.remove(&number) else { return };
+        self.leader.scheduler.waiters.end(&waiter, self.leader.now);
+        self.proposed.retain(|_, of| *of != number);
+        self.delivered.remove(&number);
+        self.handed_over.remove(&number);
     }
 
     /// What the node does for a waiter that is woken.
-    fn look(&mut self, number: u64) {
-        let (slots, holds) = (self.slots(), self.slots_of(number) > 0);
-        let (Some(id), Some(term)) = (self.waiting.get(&number), self.leader.term) else { return };
+    fn look(&mut self, number: u64, is_over: bool) {
+        let slots = self.slots();
+        let is_busy =
+            self.handed_over.contains(&number) || self.proposed.values().any(|it| *it == number);
+        let (Some(waiter), false) = (self.waiting.get_mut(&number), is_busy) else { return };
         let waiters = &mut self.leader.scheduler.waiters;
-        waiters.stand_by(id, None);
-        match waiters.turn(id) {
-            Turn::Proposed => return,
-            turn if holds || turn == Turn::Dismissed => return self.leave(number),
-            _ => {}
-        }
-        let free = Vec::from_iter((0..SLOTS).filter(|slot| slots[usize::from(*slot)].is_none()));
-        let Some(reservation) = waiters.reserve(id, &free, false, term) else {
-            return waiters.stand_by(id, Some((HANDOVER, term)));
+        let term = match (waiters.look(waiter, is_over), self.leader.term) {
+            (Look::HandedOver { .. }, _) => {
+                return match self.delivered.remove(&number) {
+                    Some(ending) => self.end(number, ending),
+                    None => drop(self.handed_over.insert(number)),
+                };
+            }
+            (Look::Dismissed, _) => return self.leave(number),
+            (Look::Undecided, _) | (_, None) => return,
+            (Look::Read { .. }, Some(term)) => term,
         };
-        for (_, earlier) in self.waiting.range(..number) {
-            assert!(
-                matches!(waiters.turn(earlier), Turn::Proposed | Turn::Dismissed),
-                "arrival order"
-            );
+        match waiters.step(waiter, &slots_at(&slots, term, 1)) {
+            Step::Answer(_) | Step::Superseded => {
+                assert!(is_over, "it gives up only when its wait is over");
+                self.leave(number);
+            }
+            Step::Confirm => self.look(number, is_over),
+            Step::Sleep { .. } => assert!(!is_over, "its wait is over"),
+            Step::Propose { reservation, .. } => self.propose(number, reservation, is_over),
+        }
+    }
+
+    fn propose(&mut self, number: u64, reservation: Reservation, is_over: bool) {
+        if !is_over && self.slots_of(number) == 0 {
+            for (_, earlier) in self.waiting.range(..number) {
+                let turn = self.leader.scheduler.waiters.turn(&earlier.id);
+                assert!(matches!(turn, Turn::Proposed | Turn::Dismissed), "arrival order");
+            }
         }
         let acquire = Acquire { name: reservation.name.clone(), ..attempt("a", number) };
         let reserved = Some(Precondition::Reserved(reservation));
-        self.open.insert(self.leader.submit_if(vec![Command::Acquire(acquire)], reserved));
+        let request = self.leader.submit_if(vec![Command::Acquire(acquire)], reserved);
+        self.open.insert(request);
+        self.proposed.insert(request, number);
+    }
+
+    /// Gives a waiter the outcome of its acquire.
+    fn deliver(&mut self, to: &Requester<u64, u64>, ending: Ending) {
+        match *to {
+            Requester::Request(request) => {
+                self.proposed.remove(&request).into_iter().for_each(|it| self.end(it, ending));
+            }
+            Requester::Handover(number) if self.handed_over.remove(&number) => {
+                self.end(number, ending);
+            }
+            Requester::Handover(number) => drop(self.delivered.insert(number, ending)),
+        }
+    }
+
+    fn end(&mut self, number: u64, ending: Ending) {
+        match self.waiting.get_mut(&number).unwrap().after(ending) {
+            After::Respond => self.leave(number),
+            After::Look | After::Pause => self.look(number, false),
+        }
     }
 
     fn wake(&mut self) {
-        self.leader.woken().into_iter().for_each(|number| self.look(number));
+        self.leader.woken().into_iter().for_each(|number| self.look(number, false));
     }
 
     fn release(&mut self, slot: u8) {
@@ -93,7 +136,16 @@ impl World {
     }
 
     fn send(&mut self) {
-        let sent = self.leader.flush().unwrap_or_default();
+        let has_sent = self.leader.flush().is_some();
+        let newest = self.leader.in_flight.back().filter(|_| has_sent);
+        let (mut sent, mut handovers) = (Vec::new(), 0);
+        for (_, requester) in newest.iter().flat_map(|entry| &entry.requests) {
+            match requester {
+                Requester::Request(request) => sent.push(*request),
+                Requester::Handover(_) => handovers += 1,
+            }
+        }
+        (0..handovers).for_each(|_| self.count("handover"));
         assert!(sent.iter().all(|it| self.leader.left.is_waiting(it)), "claimed first");
         if let Some(entry) = self.leader.in_flight.back().filter(|_| !sent.is_empty()) {
             assert_eq!(entry.requests.iter().map(|it| it.0).sum::<usize>(), entry.commands.len());
@@ -110,36 +162,48 @@ impl World {
         let rejected =
             std::mem::take(&mut self.leader.rejected).into_iter().map(|it| (it.0, "rejected"));
         for (request, how) in sent.into_iter().map(|it| (it, "sent")).chain(rejected) {
-            assert!(request == HANDOVER || self.open.remove(&request), "returned once");
-            self.count(if request == HANDOVER { "handover" } else { how });
+            assert!(self.open.remove(&request), "returned once");
+            self.count(how);
+            if how == "rejected" {
+                self.deliver(&Requester::Request(request), Ending::Shed);
+            }
         }
     }
 
     fn commit(&mut self) {
-        if self.leader.in_flight.is_empty() {
-            return;
-        }
+        let Some(entry) = self.leader.in_flight.front_mut() else { return };
+        let requests = std::mem::take(&mut entry.requests);
         let (before, commands) = (self.slots(), self.leader.commit());
-        self.records.apply(1, commands);
+        let mut answers = self.records.apply(1, commands).into_iter();
         if self.slots() != before {
             self.leader.scheduler.waiters.applied(&[name("a")]);
         }
         for number in Vec::from_iter(self.waiting.keys().copied()) {
             assert!(self.slots_of(number) <= 1, "one slot per attempt");
         }
+        for (count, requester) in requests {
+            let ending = match answers.by_ref().take(count).last() {
+                Some(Answer::Acquired { .. }) => Ending::Granted,
+                Some(Answer::InProgress { .. }) => Ending::Taken,
+                _ => Ending::Other,
+            };
+            self.deliver(&requester, ending);
+        }
     }
 
     fn change_term(&mut self, term: Option<u64>) {
-        for entry in self.leader.in_flight.drain(..) {
-            self.leader.scheduler.finish(entry.in_flight, false, self.leader.now);
-        }
         self.leader.term = term;
+        for entry in std::mem::take(&mut self.leader.in_flight) {
+            self.leader.scheduler.finish(entry.in_flight, false, self.leader.now);
+            entry.requests.iter().for_each(|(_, it)| self.deliver(it, Ending::Other));
+        }
         self.leader.scheduler.waiters.wake_all();
     }
 
     fn step(&mut self, step: u64, rng: &mut StdRng) {
         match (rng.random_range(0..40), self.waiting.keys().copied().choose(rng)) {
             (0..4, _) => self.join(step),
+            (39, Some(number)) => self.look(number, true),
             (4..6, Some(number)) if !self.withdrawn.contains(&number) => self.join(number),
             (6, Some(number)) => self.leave(number),
             (7, Some(number)) => {
@@ -167,9 +231,17 @@ impl World {
 fn every_proposal_returns_once_and_every_waiter_gets_its_turn() {
     let mut all = BTreeMap::new();
     for seed in 0..200 {
-        let (records, waiting, withdrawn, open) = Default::default();
-        let mut world =
-            World { leader: Leader::new(), records, waiting, withdrawn, open, counts: all };
+        let mut world = World {
+            leader: Leader::new(),
+            records: Records::default(),
+            waiting: BTreeMap::new(),
+            proposed: BTreeMap::new(),
+            delivered: BTreeMap::new(),
+            handed_over: BTreeSet::new(),
+            withdrawn: BTreeSet::new(),
+            open: BTreeSet::new(),
+            counts: all,
+        };
         let mut rng = StdRng::seed_from_u64(seed);
         (2..300).for_each(|step| world.step(step, &mut rng));
         if world.leader.term.is_none() {

@@ -92,9 +92,12 @@ fn an_acquire_follows_a_release_unless_it_is_outdated_watched_or_too_large() {
         (Watcher::OfState, 1, 1, false),
     ] {
         let mut leader = Leader::new();
-        let id = leader.join(7, 2);
+        let mut waiter = leader.waiter(77, 2);
         leader.scheduler.waiters.watch(&name("a"), watcher, 9);
-        leader.scheduler.waiters.stand_by(&id, Some((77, term)));
+        let held = super::step::held(2);
+        let step = leader.scheduler.waiters.step(&mut waiter, &slots_at(&held, term, 1));
+        assert!(matches!(step, Step::Sleep { .. }), "{step:?}");
+        let id = waiter.id;
         leader.submit(vec![release(name("a").slot(1), token(1)); releases]);
         assert_eq!(leader.send().unwrap().contains(&77), follows);
         assert_eq!(leader.turns([&id]) == [Turn::Proposed], follows);

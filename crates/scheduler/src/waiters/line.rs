@@ -45,18 +45,18 @@ pub(super) struct Rank {
 }
 
 #[derive(Debug)]
-pub(super) struct Acquirer<R, W> {
+pub(super) struct Acquirer<W> {
     pub(super) acquire: Acquire,
     /// Tells the requests of one attempt apart.
     pub(super) serial: u64,
     pub(super) arrived_ms: u64,
     pub(super) is_dismissed: bool,
-    /// The request with which it may follow a release, and the term in which it may.
-    pub(super) standby: Option<(R, u64)>,
+    /// Set while it sleeps: the term in which its attempt holds no slot, and so may follow a release.
+    pub(super) sleeps_in: Option<u64>,
     pub(super) handle: W,
 }
 
-impl<R, W: Clone> Acquirer<R, W> {
+impl<W: Clone> Acquirer<W> {
     fn dismiss(&mut self) -> W {
         self.is_dismissed = true;
         self.handle.clone()
@@ -64,9 +64,9 @@ impl<R, W: Clone> Acquirer<R, W> {
 }
 
 #[derive(Debug)]
-pub(super) struct Line<R, W> {
+pub(super) struct Line<W> {
     /// Boxed, because a map allocates room for eleven, and most lines have one.
-    acquirers: BTreeMap<Rank, Box<Acquirer<R, W>>>,
+    acquirers: BTreeMap<Rank, Box<Acquirer<W>>>,
     ranks: HashMap<Attempt, Rank>,
     /// The slot of each proposal. It outlasts its request.
     reserved: HashMap<Attempt, u8>,
@@ -75,7 +75,7 @@ pub(super) struct Line<R, W> {
     shared: Option<(Token, Rank)>,
 }
 
-impl<R, W: Clone> Line<R, W> {
+impl<W: Clone> Line<W> {
     pub(super) fn new() -> Self {
         let (acquirers, ranks, reserved, watchers) = Default::default();
         Self { acquirers, ranks, reserved, watchers, shared: None }
@@ -89,11 +89,11 @@ impl<R, W: Clone> Line<R, W> {
         self.acquirers.is_empty() && self.watchers.is_empty() && self.reserved.is_empty()
     }
 
-    pub(super) fn of(&self, attempt: &Attempt) -> Option<&Acquirer<R, W>> {
+    pub(super) fn of(&self, attempt: &Attempt) -> Option<&Acquirer<W>> {
         self.acquirers.get(self.ranks.get(attempt)?).map(AsRef::as_ref)
     }
 
-    pub(super) fn get_mut(&mut self, rank: Rank) -> Option<&mut Acquirer<R, W>> {
+    pub(super) fn get_mut(&mut self, rank: Rank) -> Option<&mut Acquirer<W>> {
         self.acquirers.get_mut(&rank).map(AsMut::as_mut)
     }
 
@@ -101,7 +101,7 @@ impl<R, W: Clone> Line<R, W> {
         self.acquirers.values().map(|it| &it.handle).chain(self.watchers.values())
     }
 
-    pub(super) fn insert(&mut self, rank: Rank, acquirer: Acquirer<R, W>) {
+    pub(super) fn insert(&mut self, rank: Rank, acquirer: Acquirer<W>) {
         self.ranks.insert(acquirer.acquire.attempt.clone(), rank);
         self.acquirers.insert(rank, Box::new(acquirer));
         assert_eq!(self.ranks.len(), self.acquirers.len(), "a position belongs to one attempt");
@@ -115,7 +115,7 @@ impl<R, W: Clone> Line<R, W> {
         Some(rank.position)
     }
 
-    pub(super) fn remove(&mut self, rank: Rank, woken: &mut Vec<W>) -> Option<Acquirer<R, W>> {
+    pub(super) fn remove(&mut self, rank: Rank, woken: &mut Vec<W>) -> Option<Acquirer<W>> {
         let was_first = self.first_of(rank.limit).is_none_or(|(first, _)| rank <= first);
         let removed = self.acquirers.remove(&rank)?;
         self.ranks.remove(&removed.acquire.attempt);
@@ -201,7 +201,7 @@ impl<R, W: Clone> Line<R, W> {
     /// Dismisses the requests that `holder` has sent before `since_ms`, if others wait.
     pub(super) fn dismiss_holder(&mut self, holder: &Holder, since_ms: u64, woken: &mut Vec<W>) {
         let is_suspect =
-            |it: &Acquirer<R, W>| it.acquire.holder == *holder && it.arrived_ms < since_ms;
+            |it: &Acquirer<W>| it.acquire.holder == *holder && it.arrived_ms < since_ms;
         if !self.acquirers.values().all(|it| is_suspect(it)) {
             let suspects = self.acquirers.values_mut().filter(|it| is_suspect(it));
             woken.extend(suspects.map(|it| it.dismiss()));

@@ -51,7 +51,7 @@ pub(super) async fn status(
         let ms = |id| u32::try_from(app.measured.round_trip(id)?.as_millis()).ok();
         let round_trips = others.filter_map(|id| Some((id, ms(id)?))).collect();
         // A leader also counts as full while its majority has no space.
-        let is_full = app.router.leader.gate.disk_full.load(Ordering::Relaxed);
+        let is_full = app.router.gate.disk_full.load(Ordering::Relaxed);
         let mut measured =
             Measurements::new(round_trips, Vec::from_iter(is_full.then_some(status.id)));
         measured.health = app.board.health();
@@ -180,7 +180,7 @@ pub(super) async fn backup(
         match allow(&app, origin, "backup", need).await {
             // A survivor goes by the credentials that it has applied, but only if no leader can say.
             Err(Refusal::NoLeader) if is_stale => {
-                let checked = app.router.leader.gate.check(Some(&need), origin.authority);
+                let checked = app.router.gate.check(Some(&need), origin.authority);
                 checked
                     .inspect_err(|refusal| app.router.audit.denied(&origin, "backup", refusal))?;
             }

@@ -39,7 +39,7 @@ pub(super) async fn list(State(app): Shared, origin: Origin) -> AxumResponse {
 
 /// The caller's own grants. It needs no leader, so the console also opens without one.
 pub(super) async fn grants(State(app): Shared, origin: Origin) -> AxumResponse {
-    let grants = app.router.leader.gate.grants(origin.authority);
+    let grants = app.router.gate.grants(origin.authority);
     let audit = |refusal: &Refusal| app.router.audit.denied(&origin, "grants", refusal);
     answer(grants.inspect_err(audit).map(Response::grants))
 }

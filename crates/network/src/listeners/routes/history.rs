@@ -82,7 +82,7 @@ pub(super) async fn cluster_time(
     let answered = async {
         let arrived = Instant::now();
         let age_ms = query::only_number("age_ms", borrowed(&pairs(query.as_deref())))?;
-        let checked = app.router.leader.gate.check(None, origin.authority);
+        let checked = app.router.gate.check(None, origin.authority);
         checked.inspect_err(|refusal| app.router.audit.denied(&origin, "cluster_time", refusal))?;
         app.router.charge(&origin)?;
         catch_up(&app.router).await?;
@@ -113,7 +113,7 @@ pub(super) async fn search(
 }
 
 fn reserve(app: &App, origin: Origin, bytes: usize) -> Result<[MemoryReservation; 2], Refusal> {
-    let owner = app.router.leader.gate.owner(origin.authority);
+    let owner = app.router.gate.owner(origin.authority);
     let reservation = app.router.budget.answers.try_take(bytes, owner);
     let reservation =
         reservation.ok_or_else(|| overloaded("not enough memory for the response"))?;

@@ -43,7 +43,7 @@ pub(super) async fn of_scope(
 async fn has_principal_scopes(app: &App, origin: Origin, service: &str) -> Option<bool> {
     app.router.check_readable().ok()?;
     let principals = Selection::principals(service, "").ok()?;
-    let grants = app.router.leader.gate.grants(origin.authority).ok()?;
+    let grants = app.router.gate.grants(origin.authority).ok()?;
     let first = app.state.blocking(move |state| {
         Ok(state.names()?.seek(principals.start())?.filter(|name| principals.has(name)))
     });
@@ -83,7 +83,7 @@ pub(super) async fn of_all_scopes(
 /// A credential's grants never change, so the leader is needed only for a credential that is too new
 /// for this node. The listing itself checks that the credential is still valid.
 async fn grants(app: &App, origin: Origin) -> Result<Option<Grants>, Refusal> {
-    if let Ok(grants) = app.router.leader.gate.grants(origin.authority) {
+    if let Ok(grants) = app.router.gate.grants(origin.authority) {
         return Ok(grants);
     }
     app.router.grants(origin.authority, Instant::now() + app.config.request_timeout).await

@@ -56,7 +56,7 @@ async fn by_member(
     let refused = |refusal: Refusal| Response::refused(&refusal);
     let (origin, dialler) = (Origin::noted(request.extensions()), &app.members.dialler);
     // The member decides. This only keeps other callers from making this node dial.
-    if app.router.leader.gate.check(Some(&need), origin.authority).is_err() {
+    if app.router.gate.check(Some(&need), origin.authority).is_err() {
         allow(app, origin, "relay", need).await.map_err(refused)?;
     }
     let address = dialler.identity.addresses.rpc(id);

@@ -54,6 +54,6 @@ pub(super) async fn remove(
 
 /// Whether the quota counts, or is not known to this node yet.
 fn is_counting(app: &App, scope: &ScopePattern) -> bool {
-    let (quotas, _) = app.router.leader.state.quotas_at();
+    let (quotas, _) = app.router.state.quotas_at();
     quotas.get(scope).is_none_or(|quota| quota.counting.is_some())
 }

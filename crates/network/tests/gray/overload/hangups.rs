@@ -7,7 +7,7 @@ use tenure_state_machine::{Command, Extend, Name};
 use tenure_transport::wire;
 use tokio::time::sleep;
 
-use super::{complete, fill_window, lease, with_syncs};
+use super::{complete, fill_window, heartbeats, lease, with_syncs};
 use crate::cluster::{Cluster, acquire, ms};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -122,4 +122,25 @@ async fn a_complete_is_never_stored_after_its_deadline() {
     // Those that stay are refused before they hang up.
     let cases: Vec<_> = native.flat_map(|case| [case, Case { stays_ms: 150, ..case }]).collect();
     check(&cases, 100, |_| false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_shuts_down_passes_its_queued_completes_on() {
+    let mut cluster = with_syncs(100).await;
+    cluster.lead(2).await;
+    let caller = cluster.caller(2).await;
+    let is_wanted = |case: &Case| case.node == 2 && case.shape != Shape::Truncated;
+    let cases: Vec<_> = Case::all().into_iter().filter(is_wanted).collect();
+    let leases = join_all(cases.iter().map(|_| lease(&caller, "test", 60_000))).await;
+    let leases: Vec<_> = leases.into_iter().map(Result::unwrap).collect();
+    // Heartbeats go first, so the completes are still queued when the node stops.
+    let beats = heartbeats(&caller).await;
+    tokio::spawn(async move { join_all((0..48).map(|_| caller.ask(beats.clone()))).await });
+    let plays = cases.iter().zip(&leases).map(|(case, held)| case.play(&cluster, held, 10_000));
+    join_all(plays).await;
+    cluster.nodes.remove(&2).unwrap().shutdown().await;
+    for (case, held) in cases.iter().zip(&leases) {
+        let state = get(&cluster, &held.name).await.unwrap().state;
+        assert!(matches!(state, ViewState::Complete { .. }), "{case:?}");
+    }
 }

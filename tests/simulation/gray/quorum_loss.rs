@@ -1,4 +1,4 @@
-//! A run of `--recovery`: after the leader has lost its majority, a healthy majority must commit again
+//! A run of `--quorum-loss`: after the leader has lost its majority, a healthy majority must commit again
 //! within a bound.
 
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub(crate) fn run(seed: u64, variant: Variant, shows: bool) -> Report {
     let late =
         (!commits || took > bound).then(|| format!("no commit for {took:?}, over {bound:?}"));
     let seen = serde_json::json!({ "ms until a commit": took.as_millis() });
-    run.report(seed, &story, &Vec::from_iter(late), seen, BTreeMap::from([("recovery", 1)]))
+    run.report(seed, &story, &Vec::from_iter(late), seen, BTreeMap::from([("quorum loss", 1)]))
 }
 
 /// A cluster that has committed, and has measured its links. Returns its leader, too.

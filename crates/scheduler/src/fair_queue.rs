@@ -1,4 +1,8 @@
-//! Self-clocked fair queueing: keys get equal shares by weight, and the items of one key keep their order.
+//! Self-clocked fair queueing: keys get equal shares by weight.
+//!
+//! The items of one key keep their order, unless the oldest is *late*: it would probably miss its
+//! deadline. Then the newest goes first. In a plain FIFO queue, overload would make every item late, and
+//! all the capacity would be wasted.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 type Turn = (usize, u64);
 
 #[derive(Debug)]
-pub(super) struct FairQueue<K, T> {
+pub(crate) struct FairQueue<K, T> {
     /// Items with their weights. No queue is empty.
     queues: BTreeMap<K, VecDeque<(usize, T)>>,
     /// One for each queue.
@@ -14,23 +18,23 @@ pub(super) struct FairQueue<K, T> {
     now: usize,
     serial: u64,
     /// The weight of all items.
-    pub(super) weight: usize,
+    pub(crate) weight: usize,
 }
 
 impl<K: Copy + Ord, T> FairQueue<K, T> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { queues: BTreeMap::new(), turns: BTreeMap::new(), now: 0, serial: 0, weight: 0 }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.turns.is_empty()
     }
 
-    pub(super) fn first(&self, key: K) -> Option<&T> {
+    pub(crate) fn oldest(&self, key: K) -> Option<&T> {
         self.queues.get(&key)?.front().map(|(_, item)| item)
     }
 
-    pub(super) fn push(&mut self, key: K, weight: usize, item: T) {
+    pub(crate) fn push(&mut self, key: K, weight: usize, item: T) {
         self.weight += weight;
         let queue = self.queues.entry(key).or_default();
         queue.push_back((weight, item));
@@ -44,15 +48,24 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
         self.turns.insert((self.now + weight, self.serial), key);
     }
 
-    pub(super) fn next_turn(&self, may_go: impl Fn(K) -> bool) -> Option<Turn> {
+    pub(crate) fn next_turn(&self, may_go: impl Fn(K) -> bool) -> Option<Turn> {
         self.turns.iter().find(|(_, key)| may_go(**key)).map(|(turn, _)| *turn)
     }
 
     /// Takes the item of this turn, if it weighs no more than `room`.
-    pub(super) fn pop(&mut self, turn: Turn, room: usize) -> Option<(usize, T)> {
+    pub(crate) fn pop(
+        &mut self,
+        turn: Turn,
+        room: usize,
+        is_late: impl Fn(&T) -> bool,
+    ) -> Option<(usize, T)> {
         let key = *self.turns.get(&turn)?;
         let queue = self.queues.get_mut(&key)?;
-        let (weight, item) = queue.pop_front_if(|(weight, _)| *weight <= room)?;
+        let fits = |(weight, _): &mut (usize, T)| *weight <= room;
+        let (weight, item) = match is_late(&queue.front()?.1) {
+            true => queue.pop_back_if(fits)?,
+            false => queue.pop_front_if(fits)?,
+        };
         self.turns.remove(&turn);
         self.now = self.now.max(turn.0);
         self.weight -= weight;
@@ -64,7 +77,7 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
     }
 
     /// Removes items from the front of each queue. A key with items left keeps its turn.
-    pub(super) fn remove_oldest(
+    pub(crate) fn remove_oldest(
         &mut self,
         must_go: impl Fn(&T) -> bool,
         mut removed: impl FnMut(T),

@@ -1,0 +1,66 @@
+//! What single, batched and waiting commands pass on their way to the log: the hold of a restored
+//! cluster, and the rates of quotas.
+
+use tenure_api::Refusal;
+use tenure_api::frame::Decided;
+use tenure_state_machine::{Answer, Blocker, Command, judge_acquire_all};
+use tokio::time::Instant;
+
+use super::load::Seen;
+use super::rates::Charge;
+use super::read::{read_at, without_waiting};
+use super::service::LeaderService;
+use crate::request::undecided::Outcome;
+
+impl LeaderService {
+    /// Refuses an acquire during a hold, or if a rate is used up. Rates apply to the records in
+    /// `charged`. Keep the charge until the command is decided.
+    pub(super) fn admit(&self, command: &Command, charged: &Seen) -> Outcome<Option<Charge>> {
+        self.gate.check_not_held(std::slice::from_ref(command))?;
+        self.rates.charge(&self.gate.state, command, charged.records())
+    }
+
+    /// Answers the duplicates among commands that a hold or a full disk keeps from the log, and gives
+    /// the others that `refusal`. Neither stops reads and ticks. One tick makes the reads linearizable,
+    /// and their clock recent.
+    pub(super) async fn answer_despite(
+        &self,
+        refusal: &Refusal,
+        commands: &[&Command],
+        deadline: Instant,
+    ) -> Outcome<Vec<Result<Decided, Refusal>>> {
+        let read = async |command| {
+            let seen = self.loader.see(command, deadline).await?;
+            Outcome::Ok(unchanged_answer(refusal, command, &seen))
+        };
+        let mut has_ticked = false;
+        let mut results = Vec::with_capacity(commands.len());
+        for &command in commands {
+            let mut answer = read(command).await?;
+            if answer.is_some() && !std::mem::replace(&mut has_ticked, true) {
+                self.proposer.tick(deadline).await?;
+                answer = read(command).await?;
+            }
+            results.push(answer.ok_or_else(|| refusal.clone()));
+        }
+        Ok(results)
+    }
+}
+
+/// The answer to an acquire, if it would change no record of the applied state. During a hold, no
+/// caller is told to wait for a holder of the old cluster.
+fn unchanged_answer(refusal: &Refusal, command: &Command, seen: &Seen) -> Option<Decided> {
+    let decided = match seen {
+        Seen::Nothing => return None,
+        Seen::One(seen) => without_waiting(command, seen, seen.1.clock_ms)?,
+        Seen::Several(records, applied) => {
+            let answer = judge_acquire_all(records, applied.clock_ms, command.acquire()?)?;
+            Decided { answer, at: read_at(*applied) }
+        }
+    };
+    let is_held = matches!(
+        decided.answer,
+        Answer::InProgress { .. } | Answer::Blocked { by: Blocker::InProgress { .. }, .. }
+    );
+    (!is_held || *refusal == Refusal::StorageFull).then_some(decided)
+}
