@@ -81,6 +81,7 @@ impl Client {
 
     /// Prepares an action that runs once for a scope and key. Duplicates get its stored result. See
     /// [`Client::once`](crate::Client::once).
+    /// After an error, or if its caller dies, a later call can run the action again.
     pub fn once(&self, scope: &str, key: &str) -> Once {
         Once { once: self.client.once(scope, key), runtime: self.runtime.clone() }
     }
@@ -114,6 +115,7 @@ impl Client {
 
     /// Prepares an action that runs once for a key that may be an integer or a UUID. See
     /// [`Client::once`](crate::Client::once).
+    /// After an error, or if its caller dies, a later call can run the action again.
     pub fn once_for(&self, scope: &str, key: impl Key) -> Once {
         self.once(scope, &key.text())
     }
@@ -126,6 +128,7 @@ impl Client {
 
     /// Prepares an action that runs once for each item's key, and acquires the items in batches.
     /// See [`Client::once_many`](crate::Client::once_many).
+    /// After an error, or if its caller dies, a later call can run the action again.
     pub fn once_many<I, K: Key>(
         &self,
         scope: &str,
@@ -228,6 +231,7 @@ impl Client {
 }
 
 /// A builder for an action that runs once per key. Create it with [`Client::once`], and call `run`.
+/// After an error, or if its caller dies, a later call can run the action again.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is run"]
 pub struct Once<P = OnError> {
@@ -304,6 +308,7 @@ fn caught<R>(lease: &crate::Lease, action: impl FnOnce() -> R) -> Ended<R> {
 
 /// A builder for an action that runs once per item of a batch. Create it with
 /// [`Client::once_many`], and call `run`.
+/// After an error, or if its caller dies, a later call can run the action again.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is run"]
 pub struct OnceMany<I, P = OnError> {

@@ -14,8 +14,10 @@ use crate::problem::Refusal;
 use crate::service::Idempotent;
 use crate::settings::{IdempotencyBuilder, Settings};
 
-/// A Tower layer that runs a handler once per `Idempotency-Key`, and replays its response to
-/// duplicates. It is cheap to clone, and clones share their state.
+/// A Tower layer that stores a handler's response per `Idempotency-Key`, and replays it to duplicates.
+/// A response that invites a retry, such as a 5xx or 429, is not stored, so the handler can run again.
+/// By default it covers POST and PATCH, and refuses those that have no key or no principal. It is
+/// cheap to clone, and clones share their state.
 #[derive(Debug, Clone)]
 pub struct IdempotencyLayer {
     settings: Arc<Settings>,

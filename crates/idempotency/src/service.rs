@@ -31,7 +31,8 @@ use crate::stored::{self, Stored};
 /// request's response.
 pub const IDEMPOTENT_REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
-/// A service whose requests run once for a key. [`crate::IdempotencyLayer`] makes it.
+/// A service that replays the stored response to a request whose `Idempotency-Key` it has seen.
+/// [`crate::IdempotencyLayer`] makes it.
 #[derive(Debug, Clone)]
 pub struct Idempotent<S> {
     inner: S,

@@ -112,7 +112,8 @@ impl Client {
     /// Makes a client. It connects at its first call.
     ///
     /// # Errors
-    /// [`Invalid`] if there are no endpoints, or if there is a credential without TLS.
+    /// [`Invalid`] if the settings cannot work: for example no endpoints, a credential without TLS,
+    /// or a credential file that cannot be read.
     pub fn new(config: Config) -> Result<Self, Invalid> {
         Self::over(None, None, Events::default(), config)
     }
@@ -121,7 +122,8 @@ impl Client {
     /// call.
     ///
     /// # Errors
-    /// [`Invalid`] if there are no endpoints, or if there is a credential without TLS.
+    /// [`Invalid`] if the settings cannot work: for example no endpoints, a credential without TLS,
+    /// or a credential file that cannot be read.
     pub fn with_observer(
         config: Config,
         observer: impl Observer + 'static,

@@ -186,8 +186,7 @@ pub enum EraseOutcome {
     Erased,
     /// There was no record.
     Absent,
-    /// The record is IN_PROGRESS. It was not deleted, because the erase did not ask for such
-    /// records.
+    /// The record is IN_PROGRESS. It was not deleted, because the erase's `in_progress` was false.
     InProgress,
     /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
     TooLate,

@@ -208,7 +208,7 @@ impl Lease {
 
     /// Waits until the lease is lost. If the clocks are accurate, this returns before another
     /// caller can take over. It also returns as soon as the cluster reports that the lease is lost.
-    /// Completing the record does not count as a loss.
+    /// A complete that is still in flight does not count as a loss.
     ///
     /// # Dropping
     /// Dropping the future changes nothing, and the method can be called again.

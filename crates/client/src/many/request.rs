@@ -13,6 +13,7 @@ use crate::value::key::Key;
 
 /// A builder for an action that runs once per item of a batch. Create it with
 /// [`Client::once_many`], and call `run`.
+/// After an error, or if its caller dies, a later call can run the action again.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is run"]
 pub struct OnceMany<I, P = OnError> {

@@ -27,6 +27,7 @@ use crate::value::codec::Codec;
 use crate::value::key::Key;
 
 /// A builder for an action that runs once per key. Create it with [`Client::once`], and call `run`.
+/// After an error, or if its caller dies, a later call can run the action again.
 /// `P` decides how the lease ends if the action fails ([`Once::on_error`]).
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is run"]
@@ -71,7 +72,7 @@ impl Client {
     /// lease of 30 s, a ttl of 24 h, the client's holder, JSON, and no wait: while another caller
     /// runs the action, the call ends with [`LeaseError::InProgress`]. With a [`Once::wait`] it
     /// gets the result instead. If the wait is longer than the lease, it also outlasts a caller
-    /// that has died.
+    /// that has died. After an error, or if its caller dies, a later call can run the action again.
     ///
     /// *Once* means that one holder at a time runs the action, and that all callers get one result.
     /// A holder that dies after the effect and before its record leaves the action to the next one:
@@ -110,6 +111,7 @@ impl Client {
 
     /// Prepares an action that runs once for a key that may be an integer or a UUID. See
     /// [`Client::once`].
+    /// After an error, or if its caller dies, a later call can run the action again.
     pub fn once_for(&self, scope: &str, key: impl Key) -> Once {
         self.once(scope, &key.text())
     }

@@ -48,8 +48,9 @@ pub trait Adapter: Send + 'static {
         transaction: Self::Transaction<'_>,
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// PostgreSQL's SQLSTATE of an error, or MySQL's error number. Without it, a lock timeout is
-    /// reported as the library's error, and every failed commit counts as unknown.
+    /// PostgreSQL's SQLSTATE of an error, or MySQL's error number. The default returns `None`. Then
+    /// a lock timeout or a missing table is reported as the database library's own error, a deadlock
+    /// while claiming a receipt is not retried, and every failed commit counts as unknown.
     fn error_code(_error: &Self::Error) -> Option<String> {
         None
     }
