@@ -20,7 +20,8 @@
 use sqlx::{AssertSqlSafe, Database, Error, Pool, Row as _, Transaction};
 use tenure_client::receipts::{Adapter, Dialect, Row};
 
-/// Runs receipt transactions on an sqlx connection pool. Each transaction takes its own connection.
+/// Runs transactions with receipts (the rows that record committed transactions) on an sqlx
+/// connection pool. Each transaction takes its own connection.
 #[derive(Debug)]
 pub struct Sqlx<DB: Database> {
     pool: Pool<DB>,

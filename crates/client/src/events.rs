@@ -20,7 +20,7 @@ pub enum Event {
     Ran,
     /// A call got the result of an earlier run.
     Replayed,
-    /// A caller took over from a holder whose lease had expired.
+    /// A caller took over from a holder whose lease had expired or was abandoned.
     TookOver,
     /// A holder has lost its lease before it had ended it.
     Lost,

@@ -92,8 +92,9 @@ impl Lock {
     }
 
     /// Makes the lock a semaphore with up to `limit` holders (1 to 256), each on its own
-    /// [slot](LeaseHandle::slot). The default is 1, and a larger limit needs cluster version 8. If
-    /// callers pass different limits, the largest bounds the number of holders.
+    /// [slot](LeaseHandle::slot) (a numbered permit). The default is 1, and a larger limit needs
+    /// cluster version 8 (the cluster-wide feature level). If callers pass different limits, the
+    /// largest bounds the number of holders.
     pub fn limit(self, limit: u16) -> Self {
         Self(self.0.limit(limit))
     }

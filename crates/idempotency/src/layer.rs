@@ -14,10 +14,10 @@ use crate::problem::Refusal;
 use crate::service::Idempotent;
 use crate::settings::{IdempotencyBuilder, Settings};
 
-/// A Tower layer that stores a handler's response per `Idempotency-Key`, and replays it to duplicates.
-/// A response that invites a retry, such as a 5xx or 429, is not stored, so the handler can run again.
-/// By default it covers POST and PATCH, and refuses those that have no key or no principal. It is
-/// cheap to clone, and clones share their state.
+/// A Tower layer that stores a handler's response per `Idempotency-Key`, and replays it to
+/// duplicates. A response that invites a retry, such as a 5xx or 429, is not stored, so the handler
+/// can run again. By default it deduplicates POST and PATCH, and refuses those that have no key or
+/// no principal (authenticated user or tenant). It is cheap to clone, and clones share their state.
 #[derive(Debug, Clone)]
 pub struct IdempotencyLayer {
     settings: Arc<Settings>,
@@ -38,8 +38,8 @@ impl IdempotencyLayer {
         IdempotencyBuilder::new(client, service.into(), Box::new(principal))
     }
 
-    /// Returns the scope and key of the record for a principal's idempotency key. Use them to
-    /// inspect or erase the record.
+    /// Returns the scope and key of the record for an idempotency key of `principal`, the
+    /// authenticated user or tenant. Use them to inspect or erase the record.
     ///
     /// # Errors
     /// [`Invalid`] if the key is not valid.
@@ -65,7 +65,8 @@ impl IdempotencyLayer {
     /// handlers whose clients have disconnected.
     ///
     /// # Dropping
-    /// Handlers may run again.
+    /// Running handlers continue. If the program exits before their responses are stored, retries
+    /// run them again.
     pub async fn drain(&self) {
         let Settings { client, running, running_limit, .. } = &*self.settings;
         // This request for permits comes before all later ones.

@@ -168,16 +168,18 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// Lets a request without a principal pass through unprotected, so that the service can respond
-    /// to a login, or with its own 401. By default, such a request gets 403. The first one that has a
-    /// key is logged, because authentication inside the layer has the same effect.
+    /// Lets a request without a principal (an authenticated user or tenant) pass through without
+    /// deduplication, so that the service can respond to a login, or with its own 401. By default,
+    /// such a request gets 403. The first one that has a key is logged, because authentication
+    /// inside the layer has the same effect.
     pub fn allow_anonymous(mut self) -> Self {
         self.0.allows_anonymous = true;
         self
     }
 
-    /// Lets requests to these paths pass through. A pattern matches the whole path, without the query,
-    /// and `*` matches any characters, including `/`. Exclude every route that issues credentials.
+    /// Lets requests to these paths go to the handler without deduplication. A pattern matches the
+    /// whole path, without the query, and `*` matches any characters, including `/`. Exclude every
+    /// route that issues credentials.
     pub fn exclude(mut self, paths: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.0.excluded.extend(paths.into_iter().map(|path| Pattern(path.into())));
         self
@@ -196,8 +198,9 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// Takes the key of a request from this function instead of `Idempotency-Key`, such as the id of a
-    /// webhook's delivery. It must be a valid key of a record.
+    /// Takes the key of a request from this function instead of `Idempotency-Key`, such as the id
+    /// of a webhook's delivery. It must be a valid key of a record. `None` means that the request
+    /// has no key.
     pub fn key(mut self, key: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static) -> Self {
         self.0.key = Some(Box::new(key));
         self
@@ -257,8 +260,9 @@ impl IdempotencyBuilder {
 
     /// Sets the function that decides whether two requests with one key are the same request. The
     /// record stores the SHA-256 of what the function returns for the request's head and body. This
-    /// replaces the default of method, path, query and body, so include those that matter. A panic
-    /// is propagated, and the handler does not run.
+    /// replaces the default of method, path, query and body, so include those that matter. A record
+    /// that was stored without this function still matches an identical request. A panic is
+    /// propagated, and the handler does not run.
     pub fn fingerprint<T: Into<Vec<u8>>>(
         mut self,
         identity: impl Fn(&Parts, &[u8]) -> T + Send + Sync + 'static,

@@ -255,8 +255,8 @@ impl Client {
         Self { reports_causes: true, ..self.clone() }
     }
 
-    /// A copy of this client whose calls are part of a trace: the spans of the nodes become children of
-    /// `parent`. Heartbeats are in no trace.
+    /// Returns a clone of this client whose calls are part of a trace: the spans of the nodes
+    /// become children of `parent`. Heartbeats are in no trace.
     ///
     /// With the feature `opentelemetry` this is rarely needed. Each call then takes OpenTelemetry's
     /// current span as its parent, and `parent` only if there is none.

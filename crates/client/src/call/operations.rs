@@ -39,14 +39,15 @@ pub enum AcquireOutcome {
         holder: Holder,
         /// The current holder's fencing token.
         token: Token,
-        /// Whether both requests carry fingerprints and these differ.
+        /// Whether this request and the holder's both have fingerprints (request hashes), and these
+        /// differ.
         fingerprint_differs: bool,
     },
-    /// The key was already used for a request with a different fingerprint.
+    /// The key was already used for a request with a different fingerprint (request hash).
     FingerprintMismatch {
-        /// The fingerprint stored in the record.
+        /// The fingerprint (hash) of the earlier request with this key.
         stored: Fingerprint,
-        /// The fingerprint of this request.
+        /// The fingerprint (hash) of this request.
         received: Fingerprint,
     },
     /// The command arrived after its deadline, `not_after_ms`, and changed nothing.

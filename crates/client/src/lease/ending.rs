@@ -34,9 +34,11 @@ pub enum OnError {
 /// | `Unsure` | keep | keep | keep |
 /// | `Released` | release | release | release |
 ///
-/// A lease that is lost, or whose action has called [`LeaseHandle::keep`](crate::LeaseHandle::keep),
-/// is kept for every cause but `Released`. After a receipt, only `Released` releases, and the other
-/// releases of the table abandon. The same holds after `max_hold`, which does not count as a loss here.
+/// A lease that is lost, or whose action has called
+/// [`LeaseHandle::keep`](crate::LeaseHandle::keep), is left to expire ("keep" in the table) for
+/// every cause but `Released`. After a receipt (the row that records a committed transaction), only
+/// `Released` releases, and the other releases of the table abandon. The same holds after
+/// `max_hold`, which does not count as a loss here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {

@@ -25,11 +25,11 @@ const CONFIRMATIONS: usize = 3;
 
 /// The guard of a held record. It sends heartbeats for the lease.
 ///
-/// End it with [`Lease::complete`] if the action has a result, and else with [`Lease::end`]. A guard
-/// that is dropped ends its lease in the background, as after an action that has failed
-/// ([`Cause::Failed`]): a fresh grant is released, and a trace of an earlier run stays.
-/// [`Lease::end_on_drop`] changes that. After [`Lease::complete`] was called, a drop changes
-/// nothing: the result is recorded.
+/// End it with [`Lease::complete`] if the action has a result, and else with [`Lease::end`]. A
+/// guard that is dropped ends its lease in the background, as after an action that has failed
+/// ([`Cause::Failed`]): the record is deleted, unless for example an earlier attempt may have run
+/// or the scope is manual. [`Lease::end_on_drop`] changes that. After [`Lease::complete`] was
+/// called, a drop changes nothing: the result is recorded.
 ///
 /// [`Lease::lost`], [`Lease::is_lost`] and [`Lease::why_lost`] tell whether the record is lost to
 /// the guard. The threads and tasks of the action use a [`LeaseHandle`]. It also tells when the
@@ -53,8 +53,8 @@ pub enum AdoptError {
     /// The lease is lost: the fencing token is stale.
     #[error("lease lost: stale fencing token")]
     LeaseLost(LeaseLost),
-    /// The request to extend the lease got no response, or the response came too late to use the
-    /// lease.
+    /// The request to extend the lease was refused or got no response (`Some`), or the response
+    /// came too late to use the lease (`None`).
     #[error("the first heartbeat timed out")]
     Call(#[source] Option<Box<CallError>>),
 }
@@ -155,8 +155,8 @@ impl Lease {
         self.handle.token()
     }
 
-    /// The previous holder, if this lease took over after that holder's lease expired. See
-    /// [`LeaseHandle::took_over`].
+    /// The previous holder, if this lease took over after that holder's lease expired or was
+    /// abandoned. See [`LeaseHandle::took_over`].
     #[must_use]
     pub fn took_over(&self) -> Option<&TookOver> {
         self.handle.took_over()
@@ -220,10 +220,11 @@ impl Lease {
     /// on, the action must be over: handles report [`Lost::Ended`], and only [`Lease::release`] can
     /// still release the record.
     ///
-    /// After [`CompleteError::Call`], heartbeats and retries go on in the background, with or without
-    /// this guard, for as long as [`ClientBuilder::record_for`](crate::ClientBuilder::record_for)
-    /// says. [`Client::close`] waits for them. This may also be called again, with the same payload
-    /// or another one. The first that reaches the cluster stays.
+    /// After [`CompleteError::Call`], heartbeats and retries go on in the background, with or
+    /// without this guard, for as long as
+    /// [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) says. [`Client::close`]
+    /// waits for them. This may also be called again, with the same payload or another one. The
+    /// first payload that reaches the cluster is stored.
     ///
     /// # Errors
     /// [`CompleteError`].
@@ -385,8 +386,9 @@ impl Lease {
     }
 
     /// Ends the lease immediately but keeps the record, so that the next holder sees `may_have_run`
-    /// ([`Cause::CutOff`]). Use this if the action has stopped and may have had its side effect.
-    /// See [`Lease::end`].
+    /// ([`Cause::CutOff`]). Use this if the action has stopped and may have had its side effect. A
+    /// lease that is lost, or whose action called `keep`, is left to expire instead. See
+    /// [`Lease::end`].
     pub fn abandon(self) -> impl Future<Output = Result<Ending, CallError>> + Send + use<> {
         self.end(Cause::CutOff)
     }

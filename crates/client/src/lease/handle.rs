@@ -84,15 +84,16 @@ impl LeaseHandle {
         self.held.token
     }
 
-    /// Which of the `limit` slots of a semaphore this holder has, from 0. A token fences only its own
-    /// slot. Without a limit it is 0.
+    /// Which of the `limit` slots (permits) of a semaphore this holder has, from 0. A token fences
+    /// only its own slot. Without a limit it is 0.
     #[must_use]
     pub fn slot(&self) -> u8 {
         self.held.grant.slot
     }
 
-    /// The previous holder, if this one took over from it because its lease had expired. It may
-    /// have run the action, in part or to its end, without recording a result.
+    /// The previous holder, if this lease took over after that holder's lease had expired or was
+    /// abandoned. The previous holder may have run the action, in part or to its end, without
+    /// recording a result.
     #[must_use]
     pub fn took_over(&self) -> Option<&TookOver> {
         self.held.grant.took_over.as_ref()

@@ -30,11 +30,13 @@ pub enum CompleteError {
     /// The lease is lost. Another caller may run the action, or has run it.
     #[error("lease lost: stale fencing token")]
     LeaseLost(LeaseLost),
-    /// No response arrived before the call's deadline. After `Unknown`, the result may already be
-    /// stored. The client keeps trying to store it in the background.
+    /// The request to store the result was refused, or got no response before the call's deadline.
+    /// After `Unknown`, the result may already be stored. The client keeps trying to store it in
+    /// the background.
     #[error("the completion was not acknowledged")]
     Call(#[source] Box<CallError>),
-    /// A receipt of this lease has not committed, so the lease was abandoned instead.
+    /// A SQL transaction under this lease is not known to have committed its receipt (the row with
+    /// its result). The lease was ended without a result, and the next holder sees `may_have_run`.
     #[error("a receipt has not committed")]
     Receipt(#[source] Blocked),
 }

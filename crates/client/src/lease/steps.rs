@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tenure_state_machine::{Fingerprint, Invalid};
 
-/// A problem with a database receipt that prevents its record from being completed. The lease is
-/// abandoned instead.
+/// A problem with a receipt (the row that records a committed transaction). Under a lease, it
+/// prevents the action's result from being stored, and the next holder sees `may_have_run`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Blocked {
-    /// The key already has a receipt for a request with a different fingerprint.
+    /// The key already has a receipt (the row that records a committed transaction) for a request
+    /// with a different fingerprint (request hash).
     #[error("fingerprint mismatch: the key has a receipt of another request")]
     #[non_exhaustive]
     Mismatch {
-        /// The receipt's fingerprint.
+        /// The fingerprint (request hash) that the earlier transaction stored.
         stored: Fingerprint,
-        /// The fingerprint of this request.
+        /// The fingerprint (hash) of this request.
         received: Fingerprint,
     },
     /// Another holder's transaction was still open after the wait.

@@ -36,7 +36,7 @@ pub struct Holders {
 
 impl Client {
     /// Watches who holds a lock, for example to discover a leader. For a semaphore, it watches only
-    /// the first slot. It needs cluster version 8.
+    /// the holder of slot (permit) 0. It needs cluster version 8 (the cluster-wide feature level).
     ///
     /// # Errors
     /// [`Invalid`] if the scope or the key is not valid.
@@ -59,7 +59,7 @@ impl Holders {
     /// may be stale then, so the next call returns the current holder without a wait.
     ///
     /// # Dropping
-    /// It may be called again, and misses nothing.
+    /// Dropping the future changes nothing, and the method can be called again.
     pub async fn next(&mut self) -> Result<Option<CurrentHolder>, CallError> {
         loop {
             let (wait, began) =

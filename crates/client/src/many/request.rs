@@ -37,7 +37,8 @@ impl Client {
     /// Prepares an action that runs once for each item's key, for a consumer of a queue or a
     /// stream. The items are acquired in batches, and their leases share heartbeats. It never waits
     /// for another holder. Two items with one key run once, and an item whose lease is lost never
-    /// starts. A result that is too large is marked at once ([`NotKept`](crate::NotKept)).
+    /// starts. If a result is too large, its record is completed without it
+    /// ([`NotKept`](crate::NotKept)).
     ///
     /// ```no_run
     /// # struct Message { id: u64, offset: u64 }
@@ -98,8 +99,8 @@ impl<I, P> OnceMany<I, P> {
         self
     }
 
-    /// Sets a function that hashes each item. An item is refused if its key was already used with a
-    /// different hash.
+    /// Sets a function that hashes each item. An item is refused if its key has a stored result
+    /// with a different hash. Hashes are not compared on a takeover.
     pub fn fingerprint(mut self, mut fingerprint: impl FnMut(&I) -> Fingerprint) -> Self {
         self.items.iter_mut().for_each(|one| one.fingerprint = Some(fingerprint(&one.item)));
         self

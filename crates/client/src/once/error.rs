@@ -23,8 +23,8 @@ pub enum OnceError<T, E> {
     /// Not run: the caller got neither a lease nor a result.
     #[error("not run: no lease and no result")]
     Lease(#[source] LeaseError),
-    /// Not run here: the action ran before, but the record has no result of this type. If it has no
-    /// result at all, [`OnceError::not_kept`] says why.
+    /// The action ran in an earlier call, but its stored result is missing or cannot be decoded as
+    /// this type. If it has no result at all, [`OnceError::not_kept`] says why.
     #[error("run before, and {}", unreadable(.payload.as_deref(), .source.as_ref()))]
     Unreadable {
         /// The payload stored in the record, if there is one.
@@ -82,9 +82,10 @@ pub enum OnceError<T, E> {
         #[source]
         source: CodecError,
     },
-    /// The action returned although one of its receipt transactions had not committed. The result
-    /// is not stored, and the lease is abandoned. A fingerprint mismatch and another holder's open
-    /// transaction are reported as [`OnceError::Lease`] instead.
+    /// The action returned although one of its SQL transactions was not known to have committed its
+    /// receipt (the row with its result). The result is not stored, and the lease is abandoned. A
+    /// fingerprint mismatch and another holder's open transaction are reported as
+    /// [`OnceError::Lease`] instead.
     #[error("not recorded: a receipt has not committed")]
     Receipt(#[source] Blocked),
 }

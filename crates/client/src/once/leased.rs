@@ -34,22 +34,24 @@ pub enum LeaseError {
         holder: Holder,
         /// The current holder's fencing token.
         token: Token,
-        /// Whether both requests carry fingerprints and these differ.
+        /// Whether this request and the holder's both have fingerprints (request hashes), and these
+        /// differ.
         fingerprint_differs: bool,
     },
-    /// The key was already used for a request with a different fingerprint.
+    /// The key was already used for a request with a different fingerprint (request hash).
     #[error("the key was used for a different request")]
     FingerprintMismatch {
-        /// The fingerprint stored in the record.
+        /// The fingerprint (hash) of the earlier request with this key.
         stored: Fingerprint,
-        /// The fingerprint of this request.
+        /// The fingerprint (hash) of this request.
         received: Fingerprint,
     },
     /// The record was acquired, but lost before it could be used.
     #[error("the lease was lost right after it was acquired")]
     LeaseLost(LeaseLost),
-    /// There was no answer. After `Unknown`, the client withdraws the attempt in the background. If
-    /// the caller has supplied the attempt, the record may be held for one lease instead.
+    /// The acquire was refused, reached no node, or has an unknown outcome. After `Unknown`, the
+    /// client withdraws the attempt in the background. If the caller has supplied the attempt, the
+    /// record may be held for one lease instead.
     #[error("no response to the acquire")]
     Call(#[source] Box<CallError>),
     /// The record was acquired, but so late that nothing is left of the lease.

@@ -19,7 +19,8 @@ use crate::lease::guard::Lease;
 /// ```
 pub trait ErrorPolicy<E> {
     /// Decides whether the lease is released, abandoned or left to expire after the action returns
-    /// `error`.
+    /// `error`. If an earlier attempt may have run, [`ErrorPolicy::after_break`] replaces a
+    /// `Release`.
     fn after(&self, error: &E) -> OnError;
 
     /// Decides how the lease ends when an error cannot show whether the side effect happened: the

@@ -91,7 +91,9 @@ impl LeaseRequest {
         self
     }
 
-    /// A hash of the request. A request that reuses the key with a different hash is refused.
+    /// A hash of the request. Once a result is stored, a request that reuses the key with a
+    /// different hash is refused. Hashes are not compared on a takeover, or if either request has
+    /// none.
     pub fn fingerprint(mut self, fingerprint: Fingerprint) -> Self {
         self.fingerprint = Some(fingerprint);
         self
@@ -125,8 +127,9 @@ impl LeaseRequest {
     }
 
     /// Makes the key a semaphore with up to `limit` holders (1 to 256), each on its own
-    /// [slot](crate::LeaseHandle::slot). The default is 1. A larger limit needs cluster version 8,
-    /// and allows no fingerprint. Use it for leases that you release, as [`Client::lock`] does.
+    /// [slot](crate::LeaseHandle::slot) (a numbered permit). The default is 1. A larger limit needs
+    /// cluster version 8 (the cluster-wide feature level), and allows no fingerprint. Use it for
+    /// leases that you release, as [`Client::lock`] does.
     pub fn limit(mut self, limit: u16) -> Self {
         self.limit = limit;
         self

@@ -46,7 +46,7 @@ pub struct Once<P = OnError> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Done<T> {
     /// This call ran the action. Its result is stored or, with [`Once::return_early`], is being
-    /// stored.
+    /// stored. A result that would replay as different data is not stored: see [`Once::strict`].
     Ran(T),
     /// Another call ran the action. Contains the stored result.
     Replayed(T),
@@ -74,9 +74,9 @@ impl Client {
     /// gets the result instead. If the wait is longer than the lease, it also outlasts a caller
     /// that has died. After an error, or if its caller dies, a later call can run the action again.
     ///
-    /// *Once* means that one holder at a time runs the action, and that all callers get one result.
-    /// A holder that dies after the effect and before its record leaves the action to the next one:
-    /// see [the way out](crate#an-effect-that-must-not-come-twice).
+    /// Only one caller holds the lease at a time, and only one result is stored. The action can
+    /// still run twice, even concurrently, if its holder dies or is paused for longer than the
+    /// lease: see [how to protect side effects](crate#an-effect-that-must-not-come-twice).
     ///
     /// Concurrent calls of one client (and its clones) for the same record and fingerprint take
     /// turns, for as long as they may wait. One of them acquires the record. If it succeeds, the
@@ -140,7 +140,9 @@ impl<P> Once<P> {
         self
     }
 
-    /// A hash of the request. A request that reuses the key with a different hash is refused.
+    /// A hash of the request. Once a result is stored, a request that reuses the key with a
+    /// different hash is refused. Hashes are not compared on a takeover, or if either request has
+    /// none.
     pub fn fingerprint(mut self, fingerprint: Fingerprint) -> Self {
         self.request = self.request.fingerprint(fingerprint);
         self
@@ -248,9 +250,9 @@ impl<P> Once<P> {
     ///
     /// # Dropping
     /// A waiting call leaves its queue. If the action is running, it is dropped, and its lease is
-    /// abandoned in the background ([`Cause::CutOff`](crate::Cause)). The lease is kept instead if a task or a
-    /// thread still has a [`LeaseHandle`] of it, or if [`Once::on_error`] says so. If the action has
-    /// returned a value, the value is still recorded in the background.
+    /// abandoned in the background ([`Cause::CutOff`](crate::Cause)). The lease is left to expire
+    /// instead if a task or a thread still has a [`LeaseHandle`] of it, or if [`Once::on_error`]
+    /// says so. If the action has returned a value, the value is still recorded in the background.
     pub async fn run<T, E, F, R>(self, action: F) -> Result<Done<T>, OnceError<T, E>>
     where
         T: Serialize + DeserializeOwned,
@@ -266,7 +268,7 @@ impl<P> Once<P> {
     /// bytes.
     ///
     /// # Errors
-    /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
+    /// [`OnceError`], which says whether the action ran here.
     ///
     /// # Dropping
     /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
@@ -283,7 +285,7 @@ impl<P> Once<P> {
     /// codec. Duplicates get the stored payload.
     ///
     /// # Errors
-    /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
+    /// [`OnceError`], which says whether the action ran here.
     ///
     /// # Dropping
     /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].

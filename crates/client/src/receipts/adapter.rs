@@ -15,8 +15,9 @@ pub enum Dialect {
 /// The columns of a row, in their order. Each is text or NULL.
 pub type Row = Vec<Option<String>>;
 
-/// Runs the statements of receipts through a database library. Implement it on a type that holds a
-/// pool or a connection, and test it with [`check_adapter`](super::check_adapter).
+/// Runs the statements of receipts (the rows that record committed transactions) through a database
+/// library. Implement it on a type that holds a pool or a connection, and test it with
+/// [`check_adapter`](super::check_adapter).
 pub trait Adapter: Send + 'static {
     /// The dialect of the database.
     const DIALECT: Dialect;
@@ -43,7 +44,7 @@ pub trait Adapter: Send + 'static {
         transaction: Self::Transaction<'_>,
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Rolls a transaction back.
+    /// Rolls a transaction back. The client ignores an error from this method.
     fn rollback(
         transaction: Self::Transaction<'_>,
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;

@@ -7,11 +7,13 @@ use tenure_state_machine::Invalid;
 use crate::lease::steps::Blocked;
 use crate::value::codec::CodecError;
 
-/// Why a transaction with a receipt, or a sweep, has failed.
+/// Why a transaction with a receipt (the row that records a committed transaction), or a sweep of
+/// old receipts, has failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReceiptError {
-    /// Not run: a bad argument, a step name in use, or a connection that is in a transaction.
+    /// The callback did not run: an argument is invalid, this lease has ended or has already used
+    /// the step name, or the connection is already in a transaction.
     #[error(transparent)]
     Invalid(#[from] Invalid),
     /// The table `tenure_receipts` does not exist. The callback did not run.
@@ -21,11 +23,15 @@ pub enum ReceiptError {
         /// The SQL statements that create the missing table.
         schema: &'static str,
     },
-    /// Not run: a receipt exists, but has no result of this type.
+    /// The callback did not run, because an earlier call left a receipt (the row that records a
+    /// committed transaction), but its result cannot be read as this type. `Some` is the decoding
+    /// error. `None` means that the row holds no value: it is empty, is not a valid payload, or
+    /// only says that the result was not stored.
     #[error("the receipt's result cannot be decoded")]
     Unreadable(#[source] Option<CodecError>),
-    /// A problem with the receipt prevents the record from being completed, unless this transaction
-    /// is retried and succeeds.
+    /// The receipt (the row that records a committed transaction) belongs to a different request,
+    /// is locked by another transaction, or is unfinished. Under a lease, the action's result is
+    /// then not stored, unless this transaction is retried and succeeds.
     #[error(transparent)]
     Blocked(#[from] Blocked),
     /// Rolled back: the result cannot be encoded and read back.
@@ -40,11 +46,12 @@ pub enum ReceiptError {
         /// The size of the encoded result, in bytes.
         size: usize,
     },
-    /// The error of an [`Adapter`](super::Adapter). After a commit without a response, the step is
-    /// [`Blocked::Unknown`].
+    /// The error of an [`Adapter`](super::Adapter). If the commit got no response, the transaction
+    /// may have committed, and its lease reports [`Blocked::Unknown`].
     #[error(transparent)]
     Adapter(Box<dyn Error + Send + Sync>),
-    /// An error of tokio-postgres. After a commit without a response, the step is [`Blocked::Unknown`].
+    /// An error of tokio-postgres. If the commit got no response, the transaction may have
+    /// committed, and its lease reports [`Blocked::Unknown`].
     #[cfg(feature = "postgres")]
     #[error(transparent)]
     Database(#[from] tokio_postgres::Error),

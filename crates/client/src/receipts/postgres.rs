@@ -89,8 +89,9 @@ async fn ensure_idle(db: &Client) -> Result<(), ReceiptError> {
     }
 }
 
-/// Deletes old receipts from the default table, `batch` at a time, and returns their number. Takes
-/// a shared connection of tokio-postgres. See [`Table::sweep`].
+/// Deletes the receipts (the rows that record committed transactions) that are older than
+/// `older_than` from the default table, `batch` at a time, and returns their number. Takes a shared
+/// connection of tokio-postgres. See [`Table::sweep`].
 ///
 /// # Errors
 /// [`ReceiptError`]. Earlier batches stay deleted.
@@ -106,8 +107,9 @@ pub async fn sweep(db: &Client, older_than: Duration, batch: u32) -> Result<u64,
 }
 
 impl LeaseHandle {
-    /// Runs `body` in a tokio-postgres transaction, and commits its result with it, as a receipt.
-    /// If the record already has a receipt, returns that result without running `body`.
+    /// Runs `body` in a tokio-postgres transaction, and commits its result with it, as a receipt (a
+    /// row in `tenure_receipts`). If the record already has a receipt, returns that result without
+    /// running `body`.
     ///
     /// # Errors
     /// The errors of [`LeaseHandle::transaction_with`]. A connection that is in a transaction already
@@ -134,8 +136,8 @@ impl Receipt {
     }
 
     /// Runs `body` in a tokio-postgres transaction, and commits its result in that transaction as a
-    /// receipt. If the receipt already exists, returns its result without running `body`. See
-    /// [`LeaseHandle::transaction`].
+    /// receipt (a row in `tenure_receipts`). If the receipt already exists, returns its result
+    /// without running `body`. See [`LeaseHandle::transaction`].
     ///
     /// # Errors
     /// The body's error, or a [`ReceiptError`] if the receipt cannot be claimed or committed.

@@ -39,9 +39,9 @@ impl Table {
         create(dialect).replace(&format!("{NAME} "), &format!("{} ", self.name(dialect)))
     }
 
-    /// Deletes the receipts that are older than `older_than`, and returns their number. Each
-    /// transaction deletes up to `batch` receipts; 1000 is a good size. A duplicate of a swept key runs
-    /// again, once its record has expired.
+    /// Deletes the receipts (the rows that record committed transactions) that are older than
+    /// `older_than`, and returns their number. Each transaction deletes up to `batch` receipts;
+    /// 1000 is a good size. A duplicate of a swept key runs again, once its record has expired.
     ///
     /// # Errors
     /// [`ReceiptError`]. Earlier batches stay deleted.

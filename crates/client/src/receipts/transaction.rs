@@ -24,8 +24,8 @@ const STEP_CHARS: usize = 64;
 /// How many transactions try the claim before the step counts as in progress.
 const CLAIMS: usize = 3;
 
-/// The options of a transaction with a receipt. [`LeaseHandle::receipt`] and
-/// [`Receipt::without_lease`] make them.
+/// The options of a SQL transaction with a receipt (the row that records a committed transaction).
+/// [`LeaseHandle::receipt`] and [`Receipt::without_lease`] make them.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until its transaction is run"]
 pub struct Receipt {
@@ -41,8 +41,9 @@ pub struct Receipt {
 }
 
 /// Runs `body` in a transaction once for a scope and key, without a lease or a cluster. A duplicate
-/// returns the stored result. The receipt is the one that [`LeaseHandle::transaction_with`] uses
-/// for this scope and key. [`Receipt::without_lease`] has the options.
+/// returns the stored result. The receipt (the row that records a committed transaction) is the one
+/// that [`LeaseHandle::transaction_with`] uses for this scope and key. [`Receipt::without_lease`]
+/// has the options.
 ///
 /// # Errors
 /// The error of `body`, after a rollback, or a [`ReceiptError`]. It is always safe to call again.
@@ -61,16 +62,18 @@ where
 }
 
 impl LeaseHandle {
-    /// Runs `body` in a transaction, and commits its result with it, as a receipt. If the record has a
-    /// receipt already, this returns its result, and `body` does not run. The record itself is
-    /// completed as always, with what the action returns.
+    /// Runs `body` in a transaction, and commits its result with it, as a receipt (a row in
+    /// `tenure_receipts`). If the record has a receipt already, this returns its result, and `body`
+    /// does not run. The cluster still stores what the enclosing action returns.
     ///
     /// # Errors
-    /// The error of `body`, after a rollback, or a [`ReceiptError`]. A step that is [`Blocked`] keeps
-    /// the record from being completed, also if the action ignores the error.
+    /// The error of `body`, after a rollback, or a [`ReceiptError`]. After a [`Blocked`] error, the
+    /// action's result is not stored, even if the action ignores the error, unless a retry of this
+    /// transaction succeeds.
     ///
     /// # Dropping
-    /// The transaction is rolled back. If its commit was sent, the step is [`Blocked::Unknown`].
+    /// The transaction is rolled back. If its commit was already sent, it may commit, and the lease
+    /// reports [`Blocked::Unknown`].
     pub async fn transaction_with<A: Adapter, T, E>(
         &self,
         db: &mut A,
@@ -83,8 +86,8 @@ impl LeaseHandle {
         self.receipt().transaction_with(db, body).await
     }
 
-    /// Prepares a transaction with a receipt under this lease. Set its options, and then run it
-    /// with [`Receipt::transaction_with`].
+    /// Prepares a transaction with a receipt (the row that records a committed transaction) under
+    /// this lease. Set its options, and then run it with [`Receipt::transaction_with`].
     pub fn receipt(&self) -> Receipt {
         let fingerprint = self.held.grant.fingerprint.clone();
         Receipt::new(Ok(self.name().clone()), fingerprint, Some(self.clone()))
@@ -92,8 +95,10 @@ impl LeaseHandle {
 }
 
 impl Receipt {
-    /// Prepares a transaction with a receipt that needs no lease or cluster. Set its options, and
-    /// then run it with [`Receipt::transaction_with`].
+    /// Prepares a transaction with a receipt (the row that records a committed transaction) that
+    /// needs no lease or cluster. It fails if the existing receipt and this call have different
+    /// fingerprints (request hashes). Set its options, and then run it with
+    /// [`Receipt::transaction_with`].
     pub fn without_lease(scope: &str, key: impl Key, fingerprint: Option<Fingerprint>) -> Self {
         Self::new(Name::new(scope, &key.text()), fingerprint, None)
     }
@@ -123,8 +128,9 @@ impl Receipt {
         self
     }
 
-    /// How long to wait for another holder's open transaction on the same receipt: 5 s by default,
-    /// at most 24 h. It does not limit the statements of your callback.
+    /// How long to wait for another holder's open transaction for the same key and step: 5 s by
+    /// default, at most 24 h. The call then fails with `Blocked::InProgress`. It does not limit the
+    /// statements of your callback.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
@@ -144,8 +150,8 @@ impl Receipt {
     }
 
     /// Runs `body` in a transaction of an [`Adapter`], and commits its result in that transaction
-    /// as a receipt. If the receipt already exists, returns its result without running `body`. See
-    /// [`LeaseHandle::transaction_with`].
+    /// as a receipt (a row in `tenure_receipts`). If the receipt already exists, returns its result
+    /// without running `body`. See [`LeaseHandle::transaction_with`].
     ///
     /// # Errors
     /// The body's error, or a [`ReceiptError`] if the receipt cannot be claimed or committed.

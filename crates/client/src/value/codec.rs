@@ -26,16 +26,18 @@ pub enum Codec {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {
-    /// The value cannot be JSON, or the bytes are not JSON of this type.
+    /// The value cannot be serialized as JSON, or the bytes cannot be deserialized from JSON as the
+    /// requested type.
     #[error("as JSON")]
     Json(#[from] serde_json::Error),
-    /// The value cannot be bincode, or is too large for it.
+    /// The value cannot be serialized with bincode, or its encoding exceeds 16 MiB. The smaller
+    /// size limit of a stored result is checked separately.
     #[error("as bincode")]
     Encode(#[from] codec::EncodeError),
-    /// The bytes are not bincode of this type.
+    /// The bytes cannot be deserialized with bincode as the requested type.
     #[error("as bincode")]
     Decode(#[from] codec::DecodeError),
-    /// The result is JSON, and the caller reads bincode.
+    /// The stored result is JSON, but this call uses the bincode codec.
     #[error("it is JSON, not bincode")]
     NotBincode,
     /// The encoded value decodes to a different value, so a replay would lose data.

@@ -15,8 +15,9 @@ use crate::value::walk::Walk;
 /// The largest integer that every reader of JSON keeps exact.
 const INTEGER_MAX: u64 = (1 << 53) - 1;
 
-/// The fingerprint of a request, the same in the clients of all languages: the SHA-256 of its
-/// canonical JSON (RFC 8785), in hexadecimal. The order of fields does not count, and `10.0` is `10`.
+/// The fingerprint (hash) of a request, the same in the clients of all languages: the SHA-256 of
+/// its canonical JSON (RFC 8785), in hexadecimal. The order of fields does not count, and `10.0` is
+/// `10`.
 ///
 /// ```
 /// use serde_json::json;
