@@ -47,8 +47,8 @@ WATCH_WAIT = 10.0
 
 
 class HeldLock:
-    """A distributed lock, or one slot of a semaphore, that the caller currently holds. It is the
-    base class of :class:`tenure.Lock` and :class:`tenure.AsyncLock`."""
+    """A distributed lock, or one slot (permit) of a semaphore, that the caller currently holds. It
+    is the base class of :class:`tenure.Lock` and :class:`tenure.AsyncLock`."""
 
     def __init__(self, lease: Held, key: str) -> None:
         grant = lease.acquired

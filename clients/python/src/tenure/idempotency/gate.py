@@ -124,9 +124,10 @@ class Gate:
         self._warned: set[object] = set()
 
     def covers(self, method: str, field: str | None) -> bool:
-        """Internal: returns whether a request must be deduplicated: its ``method`` is one of the
-        option ``methods``, and it has a key or keys are required. ``field`` is the value of its
-        ``Idempotency-Key`` header, or None."""
+        """Internal: returns whether the middleware handles a request: its ``method`` is one of the
+        option ``methods``, and it has a key or keys are required (it then gets 400 without one).
+        ``field`` is the value of its ``Idempotency-Key`` header, or None. The options ``exclude``
+        and ``allow_anonymous`` are checked separately."""
         # Flask and Django route "post" as POST.
         return method.upper() in self._methods and (field is not None or not self.options.optional)
 
@@ -210,9 +211,11 @@ class Gate:
     def identity(
         self, request: Any, method: str, target: bytes, content_type: str | None, body: bytes
     ) -> Identity:
-        """Internal: returns the hashes by which a retry is recognized as the same request. They
-        cover the method, ``target`` (the path with its query) and body, or else what the option
-        ``fingerprint`` returns for ``request`` and ``body``."""
+        """Internal: returns the hashes by which a retry is recognized as the same request. The main
+        hash covers the method, ``target`` (the path with its query) and body, without the multipart
+        boundary that ``content_type`` names. The option ``fingerprint`` replaces only that hash,
+        with a hash of what it returns for ``request`` and ``body``. A second hash always covers the
+        exact method, target and body. A record with either hash matches."""
         identity = identity_of(method, target, content_type, body)
         if self.options.fingerprint is None:
             return identity
@@ -303,8 +306,8 @@ class Gate:
 
     def close(self, holding: Holding) -> None:
         """Internal: notes that the application has finished with the request that has the lease
-        ``holding``. The client then stops waiting for the commit of any receipt transaction that
-        the handler left open."""
+        ``holding``. The client then stops waiting for the commit of any SQL transaction with a
+        receipt (the row that records its result) that the handler left open."""
         if holding.ledger is not None:
             holding.ledger.give_up()
 
@@ -486,7 +489,8 @@ class Gate:
 
 def listen_for_csrf(head: MutableMapping[str, Any], holding: Holding) -> None:
     """Prepares a WSGI environ or an ASGI scope for :func:`is_csrf_refusal`, if Django is in use."""
-    if "django.core.handlers.base" in sys.modules:
+    # Before 3.1, Django lacks the handlers that report a refusal.
+    if "django.core.handlers.base" in sys.modules and sys.modules["django"].VERSION >= (3, 1):
         # With an import statement, each user's type checker would read Django.
         importlib.import_module("tenure.django.csrf").listen(head, holding.note_csrf)
 

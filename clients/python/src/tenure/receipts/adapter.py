@@ -29,9 +29,9 @@ class CommitHook(ABC):
 
     @abstractmethod
     def rolled_back(self) -> None:
-        """Call this method after the application's transaction, or a savepoint around the receipt,
-        was rolled back. Tenure then does not store the action's result, so the action can run
-        again."""
+        """Call this method after the application's transaction, or a savepoint around the receipt
+        (the row that records the action's result), was rolled back. Tenure then does not store the
+        action's result, so the action can run again."""
 
 
 class _Common:
