@@ -15,7 +15,8 @@ import (
 
 const sweepBatch = 1000
 
-// A Dialect is the SQL dialect of a database that stores receipts.
+// A Dialect is the SQL dialect of a database that stores receipts (the rows that record committed
+// transactions).
 type Dialect string
 
 const (
@@ -78,8 +79,9 @@ func (a Adapter[Tx]) CreateTable() string {
 	return table.Create()
 }
 
-// Sweep deletes the receipts that are older than olderThan. It returns how many it deleted, even
-// after an error. Each transaction deletes up to batch rows, or 1000 if batch is 0.
+// Sweep deletes the receipts (the rows that record committed transactions) that are older than
+// olderThan. It returns how many it deleted, even after an error. Each transaction deletes up to
+// batch rows, or 1000 if batch is 0.
 //
 // A key runs again once its receipt is deleted and its record has expired.
 func (a Adapter[Tx]) Sweep(ctx context.Context, olderThan time.Duration, batch int) (deleted int64, err error) {

@@ -48,8 +48,9 @@ var (
 	// ErrUnreadable means that the action ran in an earlier call, but its stored result cannot be
 	// decoded into the caller's type.
 	ErrUnreadable = errors.New("tenure: the action ran before: the codec cannot decode the stored payload")
-	// ErrReceipt means that a [Transaction] cannot write or use its receipt: the table is missing, the
-	// result cannot be stored, or the receipt is unfinished.
+	// ErrReceipt means that a [Transaction] cannot write or use its receipt (the row that records a
+	// committed transaction): the table is missing, the result cannot be stored, or the receipt is
+	// unfinished.
 	ErrReceipt = errors.New("tenure: receipt error")
 
 	// ErrInvalidArgument is the [RefusedError] for a value that is not valid.
@@ -110,7 +111,7 @@ type InProgressError struct {
 	// Expired means that the lease has ended in a manual scope. No retry helps until an operator acts.
 	Expired bool
 	// FingerprintDiffers means that the current holder uses this key for a request with a different
-	// fingerprint.
+	// fingerprint (request hash).
 	FingerprintDiffers bool
 	// Position is the index of the affected record, in a call for several records such as
 	// [Client.AcquireAll].

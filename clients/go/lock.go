@@ -24,8 +24,8 @@ type Lock struct{ lease *Lease }
 // it orders only the holders of one slot.
 func (l *Lock) Token() uint64 { return l.lease.Token() }
 
-// Slot returns the index of the semaphore slot that this holder has, from 0 to one less than
-// [WithLimit]. It is always 0 for a mutex.
+// Slot returns the index of the semaphore slot (permit) that this holder has, from 0 to one less
+// than [WithLimit]. It is always 0 for a mutex.
 func (l *Lock) Slot() int { return l.lease.slot }
 
 // MayHaveRun reports whether the previous holder may have stopped without releasing the lock.

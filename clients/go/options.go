@@ -117,8 +117,8 @@ func WithFingerprints(of func(index int) (string, error)) Option {
 	return func(o *options) { o.fingerprintOf = of }
 }
 
-// WithStep names the receipt of a [Transaction], in up to 64 characters. If one lease runs several
-// transactions, each needs a different name.
+// WithStep names the receipt of a [Transaction] (the row that records its commit), in up to 64
+// characters. If one lease runs several transactions, each needs a different name.
 func WithStep(name string) Option { return func(o *options) { o.step = name } }
 
 // WithIsolation sets the isolation level of a [Transaction]. The default is that of the connection.

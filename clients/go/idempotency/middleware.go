@@ -72,8 +72,9 @@ type Options struct {
 	// is Set-Cookie, because a replay could restore a session that has ended.
 	UnstoredHeaders []string
 
-	// Fingerprint returns the data that identifies a request, instead of its method, path, query
-	// and body. The data is hashed, and a request that reuses a key with a different hash gets 422.
+	// Fingerprint returns the data that identifies a request, instead of its method, path, query and
+	// body. The data is hashed, and a request that reuses a key with a different hash gets 422. A
+	// record that was stored without this option still matches an identical request.
 	Fingerprint func(r *http.Request, body []byte) []byte
 	// Store decides whether a response is stored and replayed. If not, a retry runs the handler
 	// again. The response's Body is nil if it is too large, or the connection was hijacked. The
@@ -128,8 +129,8 @@ type Response struct {
 // A Middleware deduplicates HTTP requests by Idempotency-Key: it stores the handler's response, and
 // replays it to duplicates. A response that invites a retry, such as 5xx, 429, 408 or 401, is not
 // stored, so the retry runs the handler again, as it does after a crash. By default only POST and
-// PATCH are deduplicated, and they get 400 without a key and 403 without a principal. Create one
-// Middleware per service. It may wrap any number of handlers.
+// PATCH are deduplicated, and they get 400 without a key and 403 without a principal (an
+// authenticated user). Create one Middleware per service. It may wrap any number of handlers.
 type Middleware struct {
 	client     *tenure.Client
 	service    string
@@ -192,8 +193,8 @@ func New(client *tenure.Client, service string, principal func(*http.Request) st
 	return &Middleware{client: client, service: service, principal: principal, options: o, excluded: excluded}, nil
 }
 
-// Name returns the scope and key of the record that stores the response to a principal's
-// Idempotency-Key. Use them to look up the record.
+// Name returns the scope and key of the record that stores the response to an Idempotency-Key of
+// principal, the authenticated user or tenant. Use them to look up the record.
 func (m *Middleware) Name(principal, key string) tenure.Name {
 	return tenure.Name{Scope: fmt.Sprintf("%s.%x", m.service, sha256.Sum256([]byte(principal))), Key: key}
 }

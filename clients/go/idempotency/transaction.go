@@ -9,8 +9,9 @@ import (
 )
 
 // Transact runs body in a transaction of any database library. If ctx belongs to a request with a
-// lease, the transaction has a receipt, as in [tenure.Transact]. Otherwise it is an ordinary
-// transaction. So one handler serves requests with and without a key, and runs in unit tests.
+// lease, the transaction has a receipt (the row that records a committed transaction), as in
+// [tenure.Transact]. Otherwise it is an ordinary transaction. So one handler serves requests with
+// and without a key, and runs in unit tests.
 //
 // The body must not end tx. Name each further transaction of a request with [tenure.WithStep].
 func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...tenure.Option) (T, error) {
@@ -20,10 +21,11 @@ func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(c
 	return tenure.TransactWithoutReceipt(ctx, db, body, opts...)
 }
 
-// Transaction runs body in a transaction of database/sql: with a receipt if ctx belongs to a request with
-// a lease, and otherwise an ordinary one. The transaction commits when body returns nil, and rolls back
-// after an error or a panic. The body may also call [Tx.Commit] and [Tx.Rollback]. Name each further
-// transaction of a request with [tenure.WithStep].
+// Transaction runs body in a transaction of database/sql: with a receipt (the row that records a
+// committed transaction) if ctx belongs to a request with a lease, and otherwise an ordinary one.
+// The transaction commits when body returns nil, and rolls back after an error or a panic. The body
+// may also call [Tx.Commit] and [Tx.Rollback]. Name each further transaction of a request with
+// [tenure.WithStep].
 //
 // A call on the same pool with the body's context becomes a savepoint, and ignores its options.
 func Transaction[T any](ctx context.Context, db tenure.Database, body func(ctx context.Context, tx *Tx) (T, error), opts ...tenure.Option) (T, error) {
@@ -58,8 +60,9 @@ func inSavepoint[T any](ctx context.Context, db tenure.Database, tx *Tx, body fu
 	return value, err
 }
 
-// A Tx is the transaction of [Transaction]. Its Commit and Rollback act on a savepoint, so code that
-// ends its own transaction cannot separate its writes from the receipt.
+// A Tx is the transaction of [Transaction]. Its Commit and Rollback act on a savepoint, so code
+// that ends its own transaction cannot separate its writes from the receipt (the row that records a
+// committed transaction).
 type Tx struct {
 	*sql.Tx
 	depth int
