@@ -88,7 +88,7 @@ export interface InProgress {
   readonly retryAfterMs: number;
   readonly holder: string;
   readonly token: number;
-  /** Whether both requests have fingerprints, and these differ. */
+  /** Whether both requests have fingerprints (request hashes), and these differ. */
   readonly fingerprintDiffers: boolean;
   /**
    * Set only if the lease has expired in a manual scope. Retries then fail until an operator

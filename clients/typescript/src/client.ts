@@ -307,7 +307,8 @@ export class Client implements AsyncDisposable {
 
   /**
    * Ends a lease immediately but keeps its record, so that the next holder sees `mayHaveRun`. It
-   * needs cluster version 5. Throws {@link LeaseLost} if `token` no longer holds the record.
+   * needs cluster version 5 (the cluster-wide feature level). Throws {@link LeaseLost} if `token`
+   * no longer holds the record.
    */
   async abandon(
     scope: string,

@@ -11,12 +11,18 @@ import { InvalidArgument } from "./errors.js";
 import { type AdapterOptions, type ReceiptAdapter, poolSize } from "./receipts/adapter.js";
 import { guardDrizzle } from "./receipts/drizzle-guard.js";
 
-/** The part of Drizzle's transaction that receipts use. */
+/**
+ * The part of Drizzle's transaction that Tenure uses to write receipts (the rows that record
+ * committed transactions).
+ */
 export interface DrizzleTransaction {
   execute(query: never): PromiseLike<unknown>;
 }
 
-/** The part of Drizzle's database that receipts use. */
+/**
+ * The part of Drizzle's database that Tenure uses to write receipts (the rows that record committed
+ * transactions).
+ */
 export interface DrizzleDatabase<Tx> {
   transaction(fn: (tx: Tx) => Promise<unknown>, config?: never): PromiseLike<unknown>;
 }
@@ -52,8 +58,9 @@ function throwWithoutParams(error: unknown): never {
 }
 
 /**
- * Creates a receipt adapter for a Drizzle database on a pool of `pg`, `mysql2` or `postgres`. Throws
- * `InvalidArgument` for a transaction or a single connection.
+ * Creates an adapter that writes receipts (the rows that record committed transactions) through a
+ * Drizzle database on a pool of `pg`, `mysql2` or `postgres`. Throws `InvalidArgument` for a
+ * transaction or a single connection.
  */
 export function drizzleAdapter<Tx extends DrizzleTransaction>(
   db: DrizzleDatabase<Tx>,

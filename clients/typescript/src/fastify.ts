@@ -49,8 +49,8 @@ export interface FastifyIdempotency<R> {
    */
   drain(): Promise<void>;
   /**
-   * Returns the scope and key of the record that stores the response to a principal's
-   * `Idempotency-Key`. Use them to look up the record.
+   * Returns the scope and key of the record that stores the response to an `Idempotency-Key` of
+   * `principal`, the authenticated user or tenant. Use them to look up the record.
    */
   nameOf(principal: string, key: string): Promise<{ scope: string; key: string }>;
 }

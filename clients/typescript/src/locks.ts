@@ -60,12 +60,12 @@ export interface LockOptions {
 export interface Lock {
   /**
    * The fencing token, which increases with each new holder. In a semaphore, it orders only the
-   * holders of one slot.
+   * holders of one slot (permit).
    */
   readonly token: number;
   /**
-   * The index of the semaphore slot that this holder has, from 0 to `limit - 1`. Always 0 for a
-   * mutex.
+   * The index of the semaphore slot (permit) that this holder has, from 0 to `limit - 1`. Always 0
+   * for a mutex.
    */
   readonly slot: number;
   /**

@@ -15,12 +15,18 @@ import {
 } from "./receipts/adapter.js";
 import { guardPrisma } from "./receipts/prisma-guard.js";
 
-/** The part of Prisma's transaction client that receipts use. */
+/**
+ * The part of Prisma's transaction client that Tenure uses to write receipts (the rows that record
+ * committed transactions).
+ */
 export interface PrismaTransaction {
   $queryRawUnsafe(sql: string, ...values: unknown[]): PromiseLike<unknown>;
 }
 
-/** The part of a `PrismaClient` that receipts use. */
+/**
+ * The part of a `PrismaClient` that Tenure uses to write receipts (the rows that record committed
+ * transactions).
+ */
 export interface PrismaClientLike<Tx> {
   $connect(): unknown;
   $transaction(fn: (tx: Tx) => Promise<unknown>, options?: never): PromiseLike<unknown>;
@@ -56,7 +62,10 @@ interface PrismaError {
   readonly meta?: { code?: string; driverAdapterError?: { cause?: PrismaError } };
 }
 
-/** Creates a receipt adapter for a `PrismaClient`. Throws `InvalidArgument` for a transaction client. */
+/**
+ * Creates an adapter that writes receipts (the rows that record committed transactions) through a
+ * `PrismaClient`. Throws `InvalidArgument` for a transaction client.
+ */
 export function prismaAdapter<Tx extends PrismaTransaction>(
   prisma: PrismaClientLike<Tx>,
   { dialect = "postgresql", schema, ...limits }: PrismaAdapterOptions = {},

@@ -25,8 +25,8 @@ const SWEEP_BATCH = 1000;
 
 export interface SweepOptions {
   /**
-   * The minimum age of the receipts to delete. A key runs again once its receipt is deleted and its
-   * record has expired.
+   * The minimum age of the receipts (the rows that record committed transactions) to delete. A key
+   * runs again once its receipt is deleted and its record has expired.
    */
   readonly olderThanMs: number;
   /** The maximum number of receipts that one transaction deletes. The default is 1000. */
@@ -111,7 +111,10 @@ export function schema(dialect = "postgresql", options: AdapterOptions = {}): st
   return statements.schema(tableOf(statements, options.schema));
 }
 
-/** Deletes the receipts that are older than `olderThanMs`, and returns how many it deleted. */
+/**
+ * Deletes the receipts (the rows that record committed transactions) that are older than
+ * `olderThanMs`, and returns how many it deleted.
+ */
 export async function sweep(db: Db, options: SweepOptions): Promise<number> {
   const { batch = SWEEP_BATCH, olderThanMs } = options;
   duration(olderThanMs, "olderThanMs");

@@ -19,12 +19,18 @@ import type { Database } from "./receipts/database.js";
 import { Lifetime } from "./receipts/lifetime.js";
 import { guardTypeorm } from "./receipts/typeorm-guard.js";
 
-/** The part of TypeORM's `EntityManager` that receipts use. */
+/**
+ * The part of TypeORM's `EntityManager` that Tenure uses to write receipts (the rows that record
+ * committed transactions).
+ */
 export interface TypeormManager {
   query(sql: string, values?: never): Promise<unknown>;
 }
 
-/** The part of TypeORM's `DataSource` that receipts use. */
+/**
+ * The part of TypeORM's `DataSource` that Tenure uses to write receipts (the rows that record
+ * committed transactions).
+ */
 export interface TypeormDataSource<Manager> {
   readonly manager: Manager;
   readonly options: { readonly type: string; readonly poolSize?: number; readonly extra?: unknown };
@@ -56,8 +62,8 @@ const DIALECTS: Record<string, Dialect | undefined> = {
 const POOL_SIZE = 10;
 
 /**
- * Creates a receipt adapter for a TypeORM `DataSource` of the type `postgres`, `mysql` or
- * `mariadb`.
+ * Creates an adapter that writes receipts (the rows that record committed transactions) through a
+ * TypeORM `DataSource` of the type `postgres`, `mysql` or `mariadb`.
  */
 export function typeormAdapter<Manager extends TypeormManager>(
   dataSource: TypeormDataSource<Manager>,

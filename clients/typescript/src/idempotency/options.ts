@@ -22,8 +22,9 @@ export interface HandlerResponse {
 
 export interface FallbackOptions {
   /**
-   * How long a request waits for the cluster before it falls back to its database receipt alone.
-   * The same limit applies to storing the response afterwards. The default is 1 s.
+   * How long a request waits for the cluster before it falls back to its receipt (the row that
+   * records a committed transaction) alone. The same limit applies to storing the response
+   * afterwards. The default is 1 s.
    */
   readonly timeoutMs?: number | undefined;
   /**

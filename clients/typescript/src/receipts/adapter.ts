@@ -6,8 +6,8 @@ export type Dialect = "postgresql" | "mysql";
 export type Isolation = "read committed" | "repeatable read" | "serializable";
 
 /**
- * Lets receipts use a database library. `Tx` is the library's own transaction object. Test an
- * adapter with `checkAdapter`.
+ * Lets receipts (the rows that record committed transactions) use a database library. `Tx` is the
+ * library's own transaction object. Test an adapter with `checkAdapter`.
  */
 export interface ReceiptAdapter<Tx = unknown> {
   /** The SQL dialect of the database. Use "mysql" for MariaDB. */
@@ -42,9 +42,9 @@ export interface ReceiptAdapter<Tx = unknown> {
   errorCode?(error: unknown): string | number | undefined;
   /**
    * Wraps `tx` so that every query goes through `guard`, which refuses queries after the
-   * transaction's callback has ended. The callback gets the wrapper. The default is a proxy whose
-   * methods then throw, except those whose names show that they send no query, such as
-   * `isCompleted`, `off` and `escape`.
+   * transaction's callback has ended. The callback gets the wrapper. If this method is absent or
+   * returns undefined, the callback gets a proxy whose methods then throw, except those whose names
+   * show that they send no query, such as `isCompleted`, `off` and `escape`.
    */
   guardQueries?(tx: Tx, guard: QueryGuard): Tx | undefined;
   /**
@@ -56,7 +56,7 @@ export interface ReceiptAdapter<Tx = unknown> {
 
 /**
  * Stops queries that are sent after a receipt transaction's callback has ended, because they would
- * commit without the receipt.
+ * commit without the receipt (the row that records the transaction).
  */
 export interface QueryGuard {
   /**

@@ -15,7 +15,10 @@ export interface QueryResult {
   readonly rows: unknown[];
 }
 
-/** The part of a `pg.Client` that receipts use. */
+/**
+ * The part of a `pg.Client` that Tenure uses to write receipts (the rows that record committed
+ * transactions).
+ */
 export interface PgClient {
   query(text: string, values?: unknown[]): Promise<QueryResult>;
   on(event: "error", listener: (error: Error) => void): unknown;
@@ -23,7 +26,10 @@ export interface PgClient {
   getTransactionStatus?(): string | null;
 }
 
-/** The part of a `pg.Pool` that receipts use. */
+/**
+ * The part of a `pg.Pool` that Tenure uses to write receipts (the rows that record committed
+ * transactions).
+ */
 export interface PgPool<C extends PgClient = PgClient> {
   readonly totalCount: number;
   connect(): Promise<C>;
@@ -34,7 +40,10 @@ export interface PgPool<C extends PgClient = PgClient> {
   connect(callback: never): void;
 }
 
-/** Creates a receipt adapter for a `pg.Pool`, or for a `pg` client that is not in a transaction. */
+/**
+ * Creates an adapter that writes receipts (the rows that record committed transactions) through a
+ * `pg.Pool`, or for a `pg` client that is not in a transaction.
+ */
 export function pgAdapter<C extends PgClient = PgClient>(
   db: PgPool<C> | C,
   { schema }: AdapterOptions = {},

@@ -15,8 +15,8 @@ import type { Steps } from "./steps.js";
 /** The options of `lease.transaction`. */
 export interface TransactionOptions {
   /**
-   * The name of this transaction's receipt. If one lease runs several transactions, each needs a
-   * different name.
+   * The name of this transaction's receipt (the row that records its commit). If one lease runs
+   * several transactions, each needs a different name.
    */
   readonly step?: string | undefined;
   /**
