@@ -50,8 +50,8 @@ public final class HeldLock {
   }
 
   /**
-   * Returns which of a semaphore's slots this holder has, from 0 to {@link LockOptions#limit} minus
-   * 1. For a mutex, the slot is 0.
+   * Returns which of a semaphore's slots (permits) this holder has, from 0 to {@link
+   * LockOptions#limit} minus 1. For a mutex, the slot is 0.
    */
   public int slot() {
     return lease.slot();

@@ -41,7 +41,7 @@ public final class Options {
 
   /**
    * Returns the default options: a 30-second lease, results stored for 24 hours, no waiting for
-   * another holder, and no fingerprint.
+   * another holder, and no fingerprint (request hash).
    */
   public static Options defaults() {
     return DEFAULTS;

@@ -80,9 +80,9 @@ public interface ReceiptAdapter<Tx> {
   }
 
   /**
-   * The application's enclosing SQL transaction, inside which a receipt was written under a
-   * savepoint. An adapter implements this interface to tell the client whether that transaction
-   * commits.
+   * The application's enclosing SQL transaction, inside which a receipt (the row that records a
+   * committed transaction) was written under a savepoint. An adapter implements this interface to
+   * tell the client whether that transaction commits.
    */
   @FunctionalInterface
   interface Outer<Tx> {

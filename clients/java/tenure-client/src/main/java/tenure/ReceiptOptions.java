@@ -10,8 +10,8 @@ import tenure.internal.Time;
 import tenure.internal.sql.Transaction;
 
 /**
- * The options of a SQL transaction with a receipt, as in {@link Lease#transaction}. Options are
- * immutable: each method returns a changed copy.
+ * The options of a SQL transaction with a receipt (the row that records a committed transaction),
+ * as in {@link Lease#transaction}. Options are immutable: each method returns a changed copy.
  */
 public final class ReceiptOptions {
   /** It has a control character, so no program's step has this name. */
@@ -52,8 +52,9 @@ public final class ReceiptOptions {
   }
 
   /**
-   * Returns a copy for the receipt in which a middleware stores a whole HTTP response. That receipt
-   * has a reserved step name, so it never collides with the handler's own receipts.
+   * Returns a copy for the receipt (a row in {@code tenure_receipts}) in which a middleware stores
+   * a whole HTTP response. That receipt has a reserved step name, so it never collides with the
+   * handler's own receipts.
    */
   public ReceiptOptions wholeRequest() {
     return new ReceiptOptions(REQUEST_STEP, wait, schema, isolation, equivalents, guardsConnection);
@@ -78,7 +79,8 @@ public final class ReceiptOptions {
 
   /**
    * Returns a copy that sets the step name, which tells apart several receipt transactions for the
-   * same key. Each step runs exactly once, and needs its own name. The default is the empty string.
+   * same key. Each step needs its own name, and is not run again once it has committed. The default
+   * is the empty string.
    */
   public ReceiptOptions step(String step) {
     if (!requireNonNull(step, "step").matches("[^\\p{Cc}\\p{Cs}]{0,64}")) {

@@ -59,7 +59,8 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Returns this client's {@link ReceiptFallback}, with which middleware keeps serving while the
-   * cluster is unavailable, relying only on receipts in its SQL database to prevent duplicates.
+   * cluster is unavailable, relying only on receipts (the rows that record committed transactions)
+   * in its SQL database to prevent duplicates.
    */
   public ReceiptFallback fallback() {
     return cluster.fallback;
