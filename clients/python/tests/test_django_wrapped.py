@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from cluster import Cluster
 
 WITHOUT_DJANGO = """
@@ -24,6 +26,13 @@ for _ in range(2):
 assert ("idempotent-replayed", "true") in heads[1]
 assert "django" not in sys.modules
 """
+
+
+# What earlier versions of Django lack.
+OLDER_DJANGO = {
+    "4.0": "django.VERSION = (4, 0); del django.http.HttpResponseBase",
+    "3.0": "django.VERSION = (3, 0); del base.BaseHandler.get_response_async",
+}
 
 
 def run(cluster: Cluster, *arguments: str) -> str:
@@ -44,3 +53,9 @@ def test_a_wrapper_stores_every_403_except_a_csrf_refusal(cluster: Cluster) -> N
 
 def test_a_wrapper_does_not_import_django(cluster: Cluster) -> None:
     run(cluster, "-c", WITHOUT_DJANGO)
+
+
+@pytest.mark.parametrize("version", OLDER_DJANGO)
+def test_a_wrapper_works_beside_an_older_django(cluster: Cluster, version: str) -> None:
+    older = f"import django.http\nfrom django.core.handlers import base\n{OLDER_DJANGO[version]}"
+    run(cluster, "-c", older + WITHOUT_DJANGO.replace('assert "django" not in sys.modules', ""))

@@ -12,7 +12,7 @@ from typing import Any, Callable
 
 from django.core.handlers.asgi import ASGIRequest
 from django.core.handlers.base import BaseHandler
-from django.http import HttpResponseBase
+from django.http.response import HttpResponseBase
 from django.middleware.csrf import CsrfViewMiddleware
 
 _REFUSED = "_tenure_refused_by_csrf"
