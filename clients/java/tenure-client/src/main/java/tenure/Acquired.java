@@ -8,7 +8,8 @@ import java.util.Optional;
  *
  * @param token the fencing token, which later commands on this lease must pass
  * @param leaseUntilMs when the lease expires, unless it is extended
- * @param ttlUntilMs when the record's time to live ends
+ * @param ttlUntilMs when the record's time to live ends; 2^53 - 1, for never, under the manual
+ *     takeover policy
  * @param resumed whether this attempt ID already held the lease, as after a retried request
  * @param tookOver the previous holder, if its lease expired or was abandoned
  * @param attempt the attempt ID, with which a retry gets the same lease back

@@ -31,7 +31,7 @@ public interface Action<T, X extends Throwable> {
   /**
    * Your code that {@code onceTogether} runs one time for all items that have not been processed
    * before, such as a bulk insert. The action receives the items and their leases, and returns one
-   * result per item in the same order, or null to store no results.
+   * result per item in the same order, or null to complete all the keys without results.
    */
   @FunctionalInterface
   interface ForAll<I, T> {

@@ -102,7 +102,8 @@ public final class AsyncTenure {
   /**
    * Deduplicates a batch with one asynchronous action, such as a bulk insert, for all items whose
    * keys have not completed before. The future has one outcome per item, in order. If the action
-   * fails, all its leases are abandoned, so a retry runs it again with {@code mayHaveRun()} true.
+   * fails, the future still succeeds: each of the action's items has that error, and its lease is
+   * abandoned, so a retry runs it again with {@code mayHaveRun()} true.
    */
   public <I, T> CompletableFuture<Outcomes<T>> onceTogether(
       Items<I> items,
@@ -135,8 +136,9 @@ public final class AsyncTenure {
    * Acquires the lease of the key {@code name}, and renews it until the action's {@code
    * CompletionStage} completes. The stage's value is passed to the caller, and is not stored. If
    * the stage succeeds and the action has not called {@link Lease#complete}, the record is deleted,
-   * so the key can be used again. The future fails with {@link InProgressException} or {@link
-   * AlreadyCompleteException} if the key is held or completed.
+   * so the key can be used again. After {@link Lease#keep} or a SQL receipt, the record stays
+   * instead. The future fails with {@link InProgressException} or {@link AlreadyCompleteException}
+   * if the key is held or completed.
    */
   public <T> CompletableFuture<T> withLease(
       Name name, Options options, Action<? extends CompletionStage<T>, Exception> action) {

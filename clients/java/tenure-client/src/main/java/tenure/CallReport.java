@@ -53,7 +53,10 @@ public final class CallReport {
     return outcome;
   }
 
-  /** Returns whether the call took over an earlier holder's expired or abandoned lease. */
+  /**
+   * Returns whether the call took over an earlier holder's expired or abandoned lease, and then
+   * started its action.
+   */
   public boolean tookOver() {
     return tookOver;
   }

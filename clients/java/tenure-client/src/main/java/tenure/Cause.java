@@ -20,14 +20,16 @@ import java.util.concurrent.TimeoutException;
 public enum Cause {
   /**
    * The action never started, so it had no side effect. The record is deleted, unless an earlier
-   * holder may have run the action.
+   * attempt may have run the action or the lease has used a SQL receipt. The lease is then
+   * abandoned instead.
    */
   NOT_BEGUN,
   /**
    * The action threw an ordinary exception, or its lease was closed without a result. By default
    * the record is deleted, so that the next caller runs the action again. If an earlier attempt may
    * have run, or under the manual takeover policy, the lease is abandoned instead. {@link
-   * Options#onError} changes these defaults.
+   * Options#onError} changes these defaults. A lease that has used a SQL receipt is always
+   * abandoned instead of deleted.
    */
   FAILED,
   /**
@@ -42,7 +44,8 @@ public enum Cause {
   UNSURE,
   /**
    * The caller finished normally without storing a result, as at the end of a lock's block. The
-   * record is deleted, so the key can be used again.
+   * record is deleted, so the key can be used again. A lease that has used a SQL receipt is
+   * abandoned instead.
    */
   LEFT;
 

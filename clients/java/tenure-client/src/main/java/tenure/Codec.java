@@ -7,7 +7,7 @@ import tools.jackson.databind.ObjectMapper;
 /**
  * Serializes an action's result into the {@link Payload} that the cluster stores, and deserializes
  * it for duplicate calls. A decoded value must equal the original, and either method may throw if
- * that is impossible. A null payload means that no result is stored.
+ * that is impossible. A null payload completes the key without a result, and duplicates get null.
  */
 public interface Codec<T> {
   /** Serializes an action's result for storage, or returns null to store no payload. */
@@ -22,8 +22,9 @@ public interface Codec<T> {
   /**
    * Serializes a result, deserializes it again as a check, and throws if that round trip fails or
    * changes the value. A field that the codec omits does not count as a change. The client reports
-   * a failed check as a {@link ResultWarning}, or throws if {@link Options#strictResults} is set.
-   * If your codec changes values on purpose, override this method to return {@code encode(value)}.
+   * a failed check as a {@link ResultWarning}. It throws instead if {@link Options#strictResults}
+   * is set, or if a SQL receipt would lose data. If your codec changes values on purpose, override
+   * this method to return {@code encode(value)}.
    */
   default Payload encodeChecked(T value) {
     Payload payload = encode(value);

@@ -2,8 +2,8 @@ package tenure;
 
 /**
  * Thrown if an idempotency key is reused for a different request: the call's fingerprint (request
- * hash) differs from the one stored with the key. The action did not run, and a retry fails in the
- * same way.
+ * hash) differs from the one stored with the key's completed record or SQL receipt. The action did
+ * not run, and a retry fails in the same way.
  */
 public final class FingerprintMismatchException extends TenureException {
   private static final long serialVersionUID = 1;

@@ -82,6 +82,7 @@ public final class HeldLock {
   /**
    * Returns a stage that completes when this process must assume that it no longer holds the lock,
    * for example because renewals have failed. An asynchronous block should then stop its work.
+   * After a normal release, the stage never completes.
    */
   public CompletionStage<LeaseLostException> lost() {
     return lease.lost();

@@ -14,7 +14,7 @@ public record ItemOutcome<T>(Status status, T value, Optional<Throwable> error) 
   public enum Status {
     /**
      * The item's action ran in this call, and its key is completed. If the outcome also has an
-     * error, the result could not be stored, so duplicates will not get it.
+     * error, only a placeholder was stored, so duplicates will not get the result.
      */
     RAN,
     /**

@@ -121,7 +121,7 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Returns whether this process must assume that it no longer holds the lease, for example because
    * renewals have failed. The value becomes true before another caller can take over the expired
-   * lease. No request is sent.
+   * lease. Completing or releasing the lease does not make it true. No request is sent.
    */
   public boolean isLost() {
     return holding.isLost();
@@ -138,7 +138,8 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Returns a stage that completes when this process must assume that it no longer holds the lease,
-   * for example because renewals have failed. Use the stage to stop the action.
+   * for example because renewals have failed. Use the stage to stop the action. If the lease ends
+   * normally, the stage never completes.
    */
   public CompletionStage<LeaseLostException> lost() {
     return holding.loss();
@@ -147,7 +148,8 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Declares that the action may have had its side effect. If the action then ends without a
    * result, the key is not freed: other callers are blocked until the lease expires, and the next
-   * holder sees {@link #mayHaveRun} as true. A result can still be stored.
+   * holder sees {@link #mayHaveRun} as true. You can still store a result, or free the key with
+   * {@link #release}.
    */
   public void keep() {
     holding.apply(LeaseState.Step.KEEP);
@@ -294,7 +296,9 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Stores {@code payload} as the key's result, for middleware. If {@link Options#returnEarly} is
    * set and can apply, this method returns before the cluster confirms the write. If the cluster
-   * then refuses the payload as too large, {@code ifTooLarge} is stored instead.
+   * refuses that background write as too large, {@code ifTooLarge} is stored instead, or a standard
+   * placeholder if that is null. Without an early return, a payload that is too large throws {@link
+   * PayloadTooLargeException}.
    *
    * @return true if the write continues in the background, which also ends the lease; false if the
    *     cluster has confirmed it
@@ -305,9 +309,11 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Serializes {@code value} with {@code codec}, stores it as the key's result, and ends the lease.
-   * If the value cannot be serialized or is too large, the key is still marked as done, and
-   * duplicates get {@link NoResultException}. For a lease from {@link ReceiptFallback}, the SQL
-   * database already has the result, so a failed write to the cluster is ignored.
+   * If the lease's receipt has joined an open transaction, this method returns at once, and the
+   * result is stored after the commit. If the value cannot be serialized or is too large, the key
+   * is still marked as done, and duplicates get {@link NoResultException}. For a lease from {@link
+   * ReceiptFallback}, the SQL database already has the result, so a failed write to the cluster is
+   * ignored.
    *
    * @throws NotRecordedException if the value is not stored, or not confirmed yet
    * @throws InvalidArgumentException if a future, a stream or a publisher is to be stored as JSON
@@ -328,8 +334,9 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Serializes {@code value} without storing it, for a wrapper that calls {@code complete} later.
    * If duplicates would read back different data, the returned payload is only a placeholder that
-   * says that the result was not stored ({@link Payload#isMark}). The codec's exceptions are thrown
-   * unchanged.
+   * says that the result was not stored ({@link Payload#isMark}). With {@link
+   * Options#strictResults}, this method throws instead. Returns null if the codec stores no
+   * payload. Exceptions from encoding are thrown unchanged.
    */
   public <T> Payload encode(Codec<T> codec, T value) {
     return encoder.forRecord(codec, value);
@@ -364,9 +371,9 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Gives up the lease after the action has thrown {@code error}. After an ordinary exception, the
    * record is deleted by default, so that a retry runs the action again. After an interrupt, a
-   * timeout or an {@link UnsureException}, the next holder also sees {@link #mayHaveRun} as true.
-   * Does nothing if the lease has already ended. Call this method on the action's thread, because
-   * it checks that thread's interrupt status.
+   * timeout or an {@link UnsureException}, the record stays instead, and the next holder sees
+   * {@link #mayHaveRun} as true. Does nothing if the lease has already ended. Call this method on
+   * the action's thread, because it checks that thread's interrupt status.
    */
   public void end(Throwable error) {
     end(Cause.of(error, Thread.currentThread().isInterrupted()));
@@ -382,9 +389,10 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Stops renewing the lease. If the lease is neither completed nor released, the action counts as
-   * failed: by default the record is deleted, so that the next caller runs the action again. If the
-   * thread is interrupted, the next holder also sees {@link #mayHaveRun} as true.
+   * Ends the lease. A result that is still being stored continues in the background. If the lease
+   * is neither completed nor released, the action counts as failed: by default the record is
+   * deleted, so that the next caller runs the action again. If the thread is interrupted, or after
+   * {@link #keep}, the record stays instead, and the next holder sees {@link #mayHaveRun} as true.
    */
   @Override
   public void close() {

@@ -37,7 +37,7 @@ public final class LockOptions {
   /**
    * Returns a copy that sets how long to wait for the lock. By default there is no limit, and zero
    * tries once without waiting. If the lock is still held after this time, the call throws {@link
-   * InProgressException}.
+   * InProgressException}. Only a call without a limit waits through any outage of the cluster.
    */
   public LockOptions timeout(Duration timeout) {
     return new LockOptions(options, Time.checked("timeout", timeout), limit, holder);

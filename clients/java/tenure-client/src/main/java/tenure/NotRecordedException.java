@@ -21,12 +21,17 @@ public sealed class NotRecordedException extends TenureException
     this.token = token;
   }
 
-  /** Returns the value that the action returned, which the cluster has not confirmed storing. */
+  /**
+   * Returns the value that the action returned, which may be null. The cluster has not confirmed
+   * storing that value.
+   */
   public final Object value() {
     return value;
   }
 
-  /** Returns the fencing token of the lease under which the action ran. */
+  /**
+   * Returns the fencing token of the lease under which the action ran, or 0 for a fallback lease.
+   */
   public final long token() {
     return token;
   }

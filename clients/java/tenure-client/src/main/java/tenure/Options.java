@@ -58,7 +58,8 @@ public final class Options {
 
   /**
    * Returns a copy that sets the time to live of the key's record, counted from the acquire and
-   * again from the completion. A duplicate that arrives later runs the action again. The default is
+   * again from the completion. A duplicate that arrives after the record has expired runs the
+   * action again. Under the manual takeover policy, only a completed record expires. The default is
    * 24 hours.
    */
   public Options ttl(Duration ttl) {
@@ -67,8 +68,9 @@ public final class Options {
 
   /**
    * Returns a copy that sets how long a duplicate call waits for the key's current holder to
-   * finish, before it reports that the key is in progress. The default is not to wait, and the
-   * maximum is a day.
+   * finish, before it reports that the key is in progress. If the holder fails meanwhile, the
+   * waiting call can get the lease and run the action. The default is not to wait, and the maximum
+   * is a day.
    */
   public Options waitUpTo(Duration wait) {
     if (Time.checked("wait", wait).compareTo(Defaults.WAIT_MAX) > 0) {
@@ -119,6 +121,9 @@ public final class Options {
    * Returns a copy that sets what happens to the key if the action throws. By default, or with
    * null, the record is deleted ({@link Ending#RELEASE}). The default is {@link Ending#ABANDON}
    * instead if an earlier attempt may have run, or if the scope has the manual takeover policy.
+   * This option does not apply after an interrupt, a timeout, an {@link UnsureException}, {@link
+   * Lease#keep} or a lost lease, which never delete the record. A lease that has used a SQL receipt
+   * is abandoned instead of released.
    */
   public Options onError(Ending onError) {
     return with(copy -> copy.onError = onError);
@@ -135,7 +140,8 @@ public final class Options {
   /**
    * Returns a copy that sets whether the call throws {@link ResultNotEncodableException} if its
    * result changes when it is serialized and deserialized. By default the first caller gets its
-   * value, and the client only logs a warning.
+   * value, and the client logs a warning. If the data would differ or cannot be read back,
+   * duplicates get {@link NoResultException} in both modes.
    */
   public Options strictResults(boolean strict) {
     return with(copy -> copy.strictResults = strict);
@@ -172,18 +178,18 @@ public final class Options {
    * Returns a copy that sets whether a blocking {@code once} inside a Spring transaction stores its
    * result only after that transaction commits. After a rollback, the next caller then runs the
    * action again. Use true if the action writes through the transaction, and false for another side
-   * effect, such as an email. The default is false, and logs a warning inside an HTTP request that
-   * has a receipt.
+   * effect, such as an email. The default is false. Leaving the option unset logs a warning inside
+   * an HTTP request that has a receipt.
    */
   public Options join(boolean join) {
     return with(copy -> copy.join = join);
   }
 
   /**
-   * Returns a copy that sets whether {@code once} may return before the cluster has stored its
-   * result, which saves one round trip. The default is false. With true, a crash can repeat an
-   * action whose caller saw success, and other clients briefly see the key as in progress. A later
-   * failure is logged, and reported as a {@link ResultWarning}.
+   * Returns a copy that sets whether {@code once}, but not a batch call, may return before the
+   * cluster has stored its result, which saves one round trip. The default is false. With true, a
+   * crash can repeat an action whose caller saw success, and other clients briefly see the key as
+   * in progress. A later failure is logged, and reported as a {@link ResultWarning}.
    *
    * <p>The call still waits in a scope with the manual takeover policy, in a joined SQL
    * transaction, near the end of its lease, and while writes are failing or backed up. An enclosing

@@ -37,9 +37,10 @@ public interface ReceiptAdapter<Tx> {
   List<Object[]> query(Tx transaction, String sql, String... values) throws SQLException;
 
   /**
-   * Runs one SQL statement that returns no rows, on MySQL or MariaDB. Returns the number of changed
-   * rows, or -1 if that is unknown, as the default implementation does. Overriding this method to
-   * return the number saves two round trips per receipt.
+   * Runs one SQL statement that returns no rows. An override must work in every dialect that the
+   * adapter supports. Returns the number of changed rows, or -1 if that is unknown, as the default
+   * implementation does. Overriding this method to return the number saves two round trips per
+   * receipt on MySQL and MariaDB.
    */
   default int execute(Tx transaction, String sql, String... values) throws SQLException {
     query(transaction, sql, values);

@@ -227,9 +227,11 @@ public final class ReceiptFallback {
    * Looks up the result of the key {@code name} in the SQL receipt table, without locking a row or
    * contacting the cluster. Returns empty if there is no finished receipt, and also if the read
    * fails, exceeds {@link TenureBuilder#fallbackTimeout}, or would exceed {@link
-   * TenureBuilder#fallbackLimit}.
+   * TenureBuilder#fallbackLimit}. Only the payload of the returned {@link Replay} is set; its token
+   * and times are 0.
    *
-   * @throws FingerprintMismatchException if the receipt was written for a different request
+   * @throws FingerprintMismatchException if the receipt was written for a different request. The
+   *     request hashes are not compared if {@code fingerprint} or the receipt's hash is null.
    */
   public Optional<Replay> find(
       Name name, String fingerprint, DataSource database, ReceiptOptions receipt) {

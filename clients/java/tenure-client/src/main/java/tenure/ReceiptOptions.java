@@ -93,7 +93,8 @@ public final class ReceiptOptions {
   /**
    * Returns a copy that sets how long to wait while another holder's SQL transaction for the same
    * key is still open, before the call throws {@link InProgressException}. The default is 5
-   * seconds. The limit does not apply to your own statements.
+   * seconds. The limit does not apply to your own statements. MariaDB rounds it up to whole
+   * seconds, and MySQL uses its own {@code innodb_lock_wait_timeout} instead.
    */
   public ReceiptOptions waitUpTo(Duration wait) {
     if (Time.checked("wait", wait).compareTo(Duration.ofDays(1)) > 0) {
@@ -130,7 +131,8 @@ public final class ReceiptOptions {
   /**
    * Returns a copy that sets the isolation level of the receipt's SQL transaction, as a JDBC
    * constant such as {@link Connection#TRANSACTION_SERIALIZABLE}. The default is the connection's
-   * level. The call throws if it would join an open transaction that has a lower level.
+   * level. The call throws if it would join an open transaction that has a lower level, or if it
+   * uses a {@link ReceiptAdapter}, which must set the level itself.
    */
   public ReceiptOptions isolation(int level) {
     if (Integer.bitCount(level) != 1 || level < 0 || level > Connection.TRANSACTION_SERIALIZABLE) {

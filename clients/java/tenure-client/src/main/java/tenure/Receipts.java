@@ -24,9 +24,10 @@ public final class Receipts {
    * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
    * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
    * receipt} row. If that row already exists, returns the stored result without running {@code
-   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash that must match the
-   * row's, or null. {@link Lease#transaction} uses the same row, so either method replays the
-   * other's result.
+   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash of 16 to 128 hex
+   * digits, or null. If the call and the row both have a hash, and they differ, the call throws
+   * {@link FingerprintMismatchException}. {@link Lease#transaction} uses the same row, so either
+   * method replays the other's result.
    */
   public static <T, X extends Throwable> T transaction(
       DataSource database,
@@ -43,8 +44,9 @@ public final class Receipts {
    * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
    * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
    * receipt} row. If that row already exists, returns the stored result without running {@code
-   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash that must match the
-   * row's, or null. The result is stored as JSON.
+   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash of 16 to 128 hex
+   * digits, or null. If the call and the row both have a hash, and they differ, the call throws
+   * {@link FingerprintMismatchException}. The result is stored as JSON.
    */
   public static <T, X extends Throwable> T transaction(
       DataSource database, Name name, String fingerprint, Class<T> type, TransactionBody<T, X> body)
@@ -57,8 +59,10 @@ public final class Receipts {
    * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
    * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
    * receipt} row. If that row already exists, returns the stored result without running {@code
-   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash that must match the
-   * row's, or null. The connection must be in auto-commit mode, and stays open.
+   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash of 16 to 128 hex
+   * digits, or null. If the call and the row both have a hash, and they differ, the call throws
+   * {@link FingerprintMismatchException}. The connection must be in auto-commit mode, and stays
+   * open.
    */
   public static <T, X extends Throwable> T transaction(
       Connection database,
@@ -75,9 +79,10 @@ public final class Receipts {
    * Makes database writes happen exactly once for the key {@code name}, without a Tenure cluster:
    * runs {@code body} in a SQL transaction that also stores its result in a {@linkplain Receipts
    * receipt} row. If that row already exists, returns the stored result without running {@code
-   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash that must match the
-   * row's, or null. The adapter's database library runs the transaction, and {@code body} receives
-   * its transaction object.
+   * body}, until a sweep deletes the row. {@code fingerprint} is a request hash of 16 to 128 hex
+   * digits, or null. If the call and the row both have a hash, and they differ, the call throws
+   * {@link FingerprintMismatchException}. The adapter's database library runs the transaction, and
+   * {@code body} receives its transaction object.
    */
   public static <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database,

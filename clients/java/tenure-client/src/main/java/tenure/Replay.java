@@ -8,7 +8,8 @@ package tenure;
  * @param payload the stored result, or null if the key was completed without one
  * @param completedMs when the key was completed
  * @param expiresMs when the result expires, after which the action can run again
- * @param at the log position and time of the response
+ * @param at the log position and time of the response. In a replay from a SQL receipt, this
+ *     position, the token and the times are all 0.
  */
 public record Replay(long token, Payload payload, long completedMs, long expiresMs, At at)
     implements AcquireOutcome, AcquireAllOutcome, Leased, Waited {

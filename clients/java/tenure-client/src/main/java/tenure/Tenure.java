@@ -166,7 +166,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Deduplicates a batch of any size: runs {@code action}, in order, for each item whose key has
    * not completed before, and stores each result. Items with the same key run once. If the action
-   * throws or the process dies, a later call runs that item again. Returns one outcome per item.
+   * throws or the process dies, a later call runs that item again. Returns one outcome per item, in
+   * order.
    *
    * <p>An exception from the action fails only its own item. An interrupt or an {@link Error} ends
    * the whole call.
@@ -178,8 +179,9 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Deduplicates a batch with one action, such as a bulk insert, for all items whose keys have not
-   * completed before. Returns one outcome per item. If the action throws, all its leases are
-   * abandoned, so a retry runs it again with {@code mayHaveRun()} true.
+   * completed before. Returns one outcome per item. If the action throws, each of its items fails
+   * with that exception, and all its leases are abandoned, so a retry runs it again with {@code
+   * mayHaveRun()} true.
    */
   public <I, T> Outcomes<T> onceTogether(
       Items<I> items, Codec<T> codec, Options options, Action.ForAll<I, List<T>> action) {
@@ -222,7 +224,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Runs {@code action} while holding the lease of the key {@code name}, and returns its value
    * without storing it. If the action returns and has not called {@link Lease#complete}, the record
-   * is deleted, so the key can be used again.
+   * is deleted, so the key can be used again. After {@link Lease#keep} or a SQL receipt, the record
+   * stays instead.
    *
    * @throws InProgressException if another caller still holds the lease after {@link
    *     Options#waitUpTo}

@@ -129,8 +129,8 @@ public final class TenureBuilder {
 
   /**
    * Sets how long a call that uses {@link ReceiptFallback} waits for the cluster before it
-   * continues with only its SQL receipt. The limit applies to acquiring the lease, and again to
-   * ending it. The default is 1 second.
+   * continues with only its SQL receipt. The limit applies to acquiring the lease, again to ending
+   * it, and to each lookup of a receipt. The default is 1 second.
    */
   public TenureBuilder fallbackTimeout(Duration timeout) {
     fallbackTimeout = positive("fallbackTimeout", timeout);
@@ -226,7 +226,8 @@ public final class TenureBuilder {
 
   /**
    * Sets a file with the credential for a secured cluster, and turns on TLS. The file is reloaded
-   * when it changes. The default is the environment variable {@code TENURE_CREDENTIAL_FILE}.
+   * when it changes. The default is the environment variable {@code TENURE_CREDENTIAL_FILE}, unless
+   * {@code TENURE_CREDENTIAL} is set.
    */
   public TenureBuilder credentialFile(Path file) {
     credential = Secrets.credential(file);
@@ -261,9 +262,10 @@ public final class TenureBuilder {
   }
 
   /**
-   * Adds a listener that receives one report per finished {@code once} or {@code lock} call, with
-   * its outcome and durations, for metrics. The listener may run on the client's threads, so it
-   * must not block. Its exceptions are logged, and never fail the call.
+   * Adds a listener that receives one report per finished {@code once} or {@code lock} call,
+   * {@code @Idempotent} call, or request of the idempotency filter, with its outcome and durations,
+   * for metrics. The listener may run on the client's threads, so it must not block. Its exceptions
+   * are logged, and never fail the call.
    */
   public TenureBuilder callListener(Consumer<CallReport> listener) {
     callListeners.add(requireNonNull(listener, "listener"));

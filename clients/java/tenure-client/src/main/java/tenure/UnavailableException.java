@@ -2,7 +2,8 @@ package tenure;
 
 /**
  * Thrown if no node accepted the request before the timeout, as in an outage. The command certainly
- * had no effect, so it is safe to retry.
+ * had no effect, so it is safe to retry. A {@linkplain Lease#isFallback fallback lease} also throws
+ * this exception if an operation needs the cluster.
  */
 public final class UnavailableException extends TenureException {
   private static final long serialVersionUID = 1;

@@ -11,7 +11,7 @@ public sealed interface Waited
     permits Replay, Waited.Absent, Waited.LeaseExpired, Waited.StillHeld {
   /**
    * The result of {@code await} if the key has no record: it was never acquired, or was released,
-   * or has expired.
+   * or its record's time to live has ended. An expired lease gives {@link LeaseExpired} instead.
    */
   record Absent(At at) implements Waited {}
 

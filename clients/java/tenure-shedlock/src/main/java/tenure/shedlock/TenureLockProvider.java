@@ -61,7 +61,7 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
 
   /**
    * Tries to acquire the lock without waiting. Returns a {@link TenureLock}, or empty if another
-   * holder has the lock.
+   * holder has the lock, or the previous holder's {@code lockAtLeastFor} is not over.
    *
    * @throws LockException if the cluster refuses the request or does not respond, so that an outage
    *     is not mistaken for a job that runs elsewhere
@@ -86,9 +86,10 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
   }
 
   /**
-   * Returns the lease details of the lock {@code lockName}, which this thread holds. Use this
-   * method in a {@code @SchedulerLock} job to get the fencing token, and to learn from {@code
-   * mayHaveRun()} whether the previous run ended without unlocking.
+   * Returns the response that granted the lock {@code lockName}, which this thread holds. Its
+   * expiry time does not reflect later extensions. Use this method in a {@code @SchedulerLock} job
+   * to get the fencing token, and to learn from {@code mayHaveRun()} whether the previous run ended
+   * without unlocking.
    *
    * @throws IllegalStateException if this thread does not hold that lock
    */

@@ -41,7 +41,7 @@ public @interface Idempotent {
 
   /**
    * A SpEL expression for the call's input, such as {@code #order}, whose hash is stored with the
-   * key. A later call with the same key but a different value throws {@link
+   * key. Once the key has completed, a call with the same key but a different value throws {@link
    * tenure.FingerprintMismatchException}. By default, inputs are not compared.
    */
   String fingerprint() default "";

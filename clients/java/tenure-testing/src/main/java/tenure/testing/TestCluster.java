@@ -60,7 +60,7 @@ public final class TestCluster implements AutoCloseable {
 
     /**
      * Sets the number of nodes in the test cluster. The default is 1. Injecting a leader failure
-     * needs 3.
+     * needs at least 3.
      */
     public Builder nodes(int nodes) {
       this.nodes = nodes;

@@ -92,7 +92,7 @@ public record TenureProperties(
    * The {@code tenure.kafka.*} properties, for Kafka listeners that use {@code @Idempotent}.
    *
    * @param pause Delay before a record is redelivered while another consumer holds its key, or the
-   *     cluster is unreachable.
+   *     cluster is unreachable. From 1ms to 1m.
    */
   public record Kafka(@DefaultValue("1s") Duration pause) {}
 

@@ -22,8 +22,9 @@ import tenure.InvalidArgumentException;
 /**
  * Makes a Kafka listener container redeliver a record without limit while another consumer holds
  * its idempotency key, or the Tenure cluster is unreachable. Spring's default would commit the
- * offset after ten tries, which loses the record if that consumer then dies. Other errors still go
- * to the container's own error handler.
+ * offset after ten tries, which loses the record if that consumer then dies. Other Tenure errors
+ * that a retry may fix, such as a lost lease or a denied permission, are redelivered too. All other
+ * errors still go to the container's own error handler.
  *
  * <p>The starter applies this to each {@code @KafkaListener}.
  */

@@ -96,7 +96,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
   /**
    * Returns the scope and key under which the filter stores the response for the user {@code
-   * principal} and the idempotency key {@code key}, for example to read that record in a test.
+   * principal} and the idempotency key {@code key}, for example to read that record in a test. The
+   * name is right only for requests without a {@linkplain Builder#tenant tenant}.
    */
   public Name nameOf(String principal, String key) {
     return gate.nameOf(principal, key);
@@ -260,7 +261,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets the HTTP methods to deduplicate. The default is POST and PATCH. Requests with other
-     * methods pass through, even if they have an idempotency key.
+     * methods pass through, even if they have an idempotency key. The exception is a handler method
+     * with {@link IdempotentEndpoint}, whose POST, PATCH, PUT and DELETE requests are deduplicated
+     * too.
      */
     public Builder methods(Collection<String> covered) {
       if (covered.isEmpty()) {
@@ -298,7 +301,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     /**
      * Sets whether a request without a {@linkplain #principal user} passes through without
      * deduplication, even if it has an idempotency key. The first such request with a key is logged
-     * as a warning. By default such a request gets 403.
+     * as a warning. By default such a request gets 403 if it has a valid key.
      */
     public Builder allowAnonymous(boolean isAllowed) {
       allowAnonymous = isAllowed;
@@ -370,7 +373,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets the maximum value of the {@code Retry-After} header in the filter's own error responses,
-     * such as the 409 for a request that is still running. The default is 1 second.
+     * such as the 409 for a request that is still running. The header is rounded up to whole
+     * seconds, and is at least 1. The default is 1 second.
      */
     public Builder retryAfter(Duration longest) {
       if (longest.isNegative() || longest.toDays() > 1) {
@@ -384,7 +388,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * Sets how long a handler can keep writing its response without noticing that the client has
      * disconnected. After that time, the buffered response is sent, so a write fails if the client
      * is gone. By default, the response is buffered until the handler returns or exceeds {@link
-     * #responseLimit}, so that it can be stored for a retry.
+     * #responseLimit}, so that it can be stored for a retry. A response with a {@link #receipt} is
+     * never sent early.
      */
     public Builder disconnectTimeout(Duration timeout) {
       if (timeout.toMillis() < 1 || timeout.compareTo(Duration.ofDays(1)) > 0) {
@@ -478,8 +483,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets the function that decides whether two requests with one idempotency key are the same
-     * request. The function receives the request and its body, and returns a string, which the
-     * filter hashes. A retry with a different string gets 422. The default compares the method,
+     * request. The function receives the request and its body, and returns a non-null string, which
+     * the filter hashes. A retry with a different string gets 422. The default compares the method,
      * path, query and body.
      */
     public Builder fingerprint(BiFunction<HttpServletRequest, byte[], String> ofRequestAndBody) {
@@ -501,7 +506,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     /**
      * Sets a predicate that sees the whole response, and decides whether it is stored and replayed
      * to retries. If it returns false, a retry runs the handler again. The predicate replaces the
-     * status check of {@link #stores}, except for a response over {@link #responseLimit}.
+     * status check of {@link #stores}. Only a response that the filter could not buffer, such as
+     * one over {@link #responseLimit}, is still judged by that status check.
      */
     public Builder storesIf(Predicate<HandlerResponse> response) {
       storesIf = requireNonNull(response);
@@ -519,8 +525,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets a function that renders the body of the filter's own error responses, such as the 409
-     * for a request that is still running. Their status and {@code Retry-After} header do not
-     * change. The default is {@code application/problem+json}.
+     * for a request that is still running. If the function throws or returns null, the default body
+     * is sent. Their status and {@code Retry-After} header do not change. The default is {@code
+     * application/problem+json}.
      */
     public Builder refusal(Function<Problem, Problem.Body> problem) {
       refusal = requireNonNull(problem);
@@ -540,8 +547,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     /**
      * Sets whether each deduplicated request runs in one SQL transaction that also stores its
      * response, as a {@linkplain tenure.Receipts receipt} row. The handler's database writes then
-     * happen exactly once, even after a crash. This needs a {@link #transactionManager} and the
-     * table {@code tenure_receipts}. The default is false.
+     * happen exactly once, even after a crash. They are rolled back if the status is 307, 308, or
+     * 400 and above. This needs a {@link #transactionManager} and the table {@code
+     * tenure_receipts}. The default is false.
      */
     public Builder receipt(boolean hasReceipt) {
       receipt = hasReceipt;
@@ -574,7 +582,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * Sets whether a request with a {@link #receipt} discards the changes to JPA entities that the
      * application's own transactions would not have saved. With false, the request's commit also
      * saves what a handler changed outside those transactions, such as a form that failed
-     * validation. The default is false, with a warning at startup.
+     * validation. The default is false. With JPA, leaving this setting unset logs a warning at
+     * startup.
      */
     public Builder discardUnsavedChanges(boolean discards) {
       discardUnsavedChanges = discards;
@@ -584,7 +593,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     /**
      * Sets the maximum number of requests with a {@link #receipt} that hold a SQL transaction at
      * the same time. Further requests queue. The default is one less than the connection pool's
-     * size, if that is known.
+     * size, but at least 1. If that size is unknown, there is no limit.
      */
     public Builder transactionLimit(int transactions) {
       if (transactions < 1) {

@@ -87,7 +87,8 @@ public final class Problem {
 
   /**
    * Returns {@code refused} if the handler did not run for this request, or {@code unknown} if it
-   * ran and may have had its side effect.
+   * ran and may have had its side effect. A handler whose receipt transaction was rolled back can
+   * also give {@code refused}. The value says nothing about earlier requests with the same key.
    */
   public String outcome() {
     return code.hasRun() ? "unknown" : "refused";
@@ -95,7 +96,8 @@ public final class Problem {
 
   /**
    * Returns the HTTP status of the original response if this error tells a retry that the first
-   * request finished, but its response was not stored. Otherwise returns empty.
+   * request finished, but its response was not stored. Returns empty for other errors, and if that
+   * status is unknown.
    */
   public OptionalInt responseStatus() {
     return responseStatus;
