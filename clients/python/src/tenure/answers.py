@@ -110,7 +110,7 @@ class SlotAcquired(Acquired):
 @dataclass(frozen=True)
 class Holder:
     """The current holder of a lock: its fencing ``token``, and the display name that it gave as
-    ``holder``, such as its address."""
+    ``holder``, such as its address. ``holder`` is None if the cluster reports no name."""
 
     token: int
     holder: str | None
@@ -137,7 +137,8 @@ class Replay:
 @dataclass(frozen=True)
 class InProgress:
     """The response to an acquire if another caller holds the record and has not stored a result
-    yet. The caller has no lease: retry later."""
+    yet. The caller has no lease: retry later. If ``expired`` is true, that holder's lease has
+    expired in a manual scope, and retries fail until an operator resolves the record."""
 
     retry_after_ms: int
     """The milliseconds left on the holder's lease, which the holder may still extend."""
@@ -204,8 +205,8 @@ class Extended:
 
 @dataclass(frozen=True)
 class Purged:
-    """The response to a purge: ``deleted`` is the number of expired records that it deleted, and
-    ``more`` is true if expired records remain."""
+    """The response to a purge: ``deleted`` is the number of records that it deleted because their
+    retention period (TTL) had ended, and ``more`` is true if such records remain."""
 
     deleted: int
     more: bool
@@ -215,15 +216,17 @@ class Purged:
 @dataclass(frozen=True)
 class Absent:
     """The response to ``get`` or ``wait`` if the scope and key have no record: it was never
-    acquired, or it was released, was erased or has expired."""
+    acquired, or it was released, was erased or has outlived its retention period (TTL). An expired
+    lease alone does not make a record absent."""
 
     at: At
 
 
 @dataclass(frozen=True)
 class LeaseExpired:
-    """The response to ``wait`` if the holder's lease has expired without a result. The next acquire
-    takes the record over, except in a manual scope, where an operator must resolve it."""
+    """The response to ``wait`` if the holder's lease has expired or was abandoned without a result.
+    The next acquire takes the record over, except in a manual scope, where an operator must resolve
+    it."""
 
     at: At
 
@@ -260,7 +263,7 @@ class RecordInProgress:
 @dataclass(frozen=True)
 class RecordComplete:
     """A record whose action has completed, as ``get`` or ``list`` returns it. The timestamps are in
-    milliseconds of cluster time."""
+    milliseconds of cluster time. ``payload`` is None from ``list``, and if no result was stored."""
 
     token: int
     """The fencing token of the holder that completed the record."""

@@ -108,10 +108,10 @@ class Idempotency:
             await _attend(self._background.start(self._serve(scope, principal, receive, send)))
 
     async def drain(self) -> None:
-        """Shuts down gracefully: waits until the running handlers have finished and their responses
-        are stored, and then closes the client. Meanwhile, new requests that would be deduplicated
-        get 503. The ASGI lifespan shutdown does this automatically, so call it only if your
-        application has no lifespan, as in Django."""
+        """Shuts down gracefully: waits until the handlers of deduplicated requests have finished
+        and tried to store their responses, and then closes the client. Meanwhile, new requests that
+        would be deduplicated get 503. The ASGI lifespan shutdown does this automatically, so call
+        it only if your application has no lifespan, as in Django."""
         with self._gate.draining():
             await self._background.ended()
             await self._client.aclose()

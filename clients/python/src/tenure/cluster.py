@@ -37,7 +37,7 @@ class Event:
 
     ``what`` says what happened to a record in ``scope``:
 
-    - "ran": an action ran, and its result is stored.
+    - "ran": an action ran, and its record is complete, with or without a stored result.
     - "replayed": a duplicate got the stored result of an earlier run.
     - "took_over": a call took over a lease that had expired or was abandoned.
     - "lost": a holder lost its lease before it stored a result. This is reported when its action or

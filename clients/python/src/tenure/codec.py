@@ -44,7 +44,7 @@ class Codec(Protocol):
     def decode(self, payload: Payload | None) -> Any:
         """Deserializes a stored result for a duplicate call. ``payload`` is None if the record has
         no payload. Raise any exception if the payload cannot be decoded: ``once`` then raises
-        :class:`NoResult`."""
+        :class:`NoResult`, except that for a None payload its result is None."""
 
 
 class ReadBackError(TypeError, ValueError):
@@ -85,8 +85,11 @@ class Json:
         self._returns = returns
 
     def encode(self, value: Any) -> Payload | None:
-        """Serializes ``value`` as a JSON payload. Raises an exception if its type is not supported,
-        or if decoding the payload would not return an equal value."""
+        """Serializes ``value`` as a JSON payload. Never returns None: the value None is stored as
+        JSON ``null``. Raises an exception for an unsupported type, NaN or an infinity. A value that
+        needs ``returns``, such as a dataclass, is also decoded as a check, and
+        :class:`ReadBackError` is raised if it does not come back equal. That check ignores fields
+        that the class excludes on purpose."""
         if self._returns is Any:
             if value is None:
                 return Payload(b"null", "application/json")
@@ -128,7 +131,8 @@ class Json:
     def decode(self, payload: Payload | None) -> Any:
         """Deserializes a JSON payload, as the type ``returns`` if the codec has one. Returns None
         if ``payload`` is None. Raises an exception if the payload is not JSON, or does not fit that
-        type."""
+        type. A payload that records its own Python types is restored with those, and ``returns`` is
+        ignored."""
         if payload is None or (payload.body == b"null" and self._returns is Any):
             return None
         data = _DECODER.decode(payload.body.decode(json.detect_encoding(payload.body)))
@@ -212,14 +216,16 @@ def mark(error: BaseException) -> Payload:
 
 def is_mark(payload: Payload | None) -> bool:
     """Returns whether ``payload`` is the placeholder that is stored instead of a result which was
-    too large or could not be encoded."""
+    too large or could not be encoded. Returns False for None, which means that the record has no
+    payload."""
     return payload is not None and (payload.type == NO_RESULT or UNWRITTEN in payload.attributes)
 
 
 def encode(codec: Codec, value: object) -> Payload | None:
-    """Serializes an action's result with ``codec``, and checks that the payload can be decoded
-    again. Raises the codec's exception if encoding fails, and :class:`ReadBackError` if the check
-    fails."""
+    """Serializes an action's result with ``codec``. Returns None if the codec stores no payload.
+    Raises the codec's exception if encoding fails. A custom codec's payload is decoded as a check,
+    without comparing the values, and :class:`ReadBackError` is raised if decoding fails.
+    :class:`Json` does its own check instead."""
     payload = codec.encode(value)
     # Json checks by itself. Another codec may leave data out on purpose, so nothing is compared.
     if payload is not None and type(codec) is not Json and not is_mark(payload):

@@ -123,7 +123,8 @@ class AcquireLock(Acquire):
 @dataclass(frozen=True)
 class Complete:
     """A command for ``Client.batch`` that stores ``payload`` as the result of a record's action,
-    and ends the lease. It fails with :class:`LeaseLost` if ``token`` no longer holds the record."""
+    and ends the lease. A ``payload`` of None completes the record without a result. It fails with
+    :class:`LeaseLost` if ``token`` no longer holds the record."""
 
     scope: str
     key: Key

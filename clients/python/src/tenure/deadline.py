@@ -79,8 +79,9 @@ class LeaseDeadline:
         self.hold_until = clock.now() + seconds
 
     def left(self) -> float:
-        """Internal: returns the seconds for which the lease is still certainly held. The value is
-        negative once the local deadline has passed."""
+        """Internal: returns the seconds until the lease's local deadline, which are negative once
+        it has passed. The value ignores ``max_hold``, and whether the lease has already been lost
+        or ended."""
         return self.deadline - clock.now()
 
     def is_inherited(self) -> bool:
@@ -89,8 +90,9 @@ class LeaseDeadline:
         return self.process != os.getpid()
 
     def look(self) -> LeaseLost | None:
-        """Internal: returns a :class:`LeaseLost` with the reason if the lease is lost, or its
-        deadline or ``max_hold`` has passed. Otherwise returns None. A lost lease stays lost."""
+        """Internal: returns a :class:`LeaseLost` with the reason if the lease is lost, released or
+        abandoned, or its deadline or ``max_hold`` has passed. Otherwise returns None. A lost lease
+        stays lost."""
         if self.lost is None and self.left() <= 0:
             self.lost = LeaseLost("expired")
         elif self.lost is None and self.hold_until <= clock.now():
@@ -128,7 +130,8 @@ class LeaseDeadline:
     def next_news(self) -> float:
         """Internal: returns how many seconds a waiter may sleep before it checks again whether the
         lease is lost: until the next heartbeat, the deadline or the end of ``max_hold``, whichever
-        is first."""
+        is first. While a heartbeat is due, that is up to 50 milliseconds. The minimum is 1
+        millisecond."""
         now = clock.now()
         end = min(self.deadline, self.hold_until)
         return max(0.001, min(end - now, max(PAUSE, self.next_beat - self.early - now)))
@@ -140,8 +143,9 @@ class LeaseDeadline:
 
     def beat_limits(self, send_timeout: float) -> Limits:
         """Internal: returns the timeouts for one heartbeat. Its retries may take the rest of the
-        lease. Each request may take ``send_timeout`` seconds, but at most a third of the lease
-        duration, which leaves time to try another node."""
+        lease, and at least a third of the lease duration. Each request may take ``send_timeout``
+        seconds, but at most a third of the lease duration, which leaves time to try another
+        node."""
         interval = max(self.lease / HEARTBEATS, LEAST)
         return Limits(max(self.left(), interval), min(send_timeout, interval))
 

@@ -117,13 +117,13 @@ class TooLate(TenureError):
 
 
 class LeaseLost(TenureError):
-    """The caller no longer holds its lease or lock, so it must stop the work that the lease
-    protects.
+    """The caller no longer holds its lease or lock, or cannot be sure that it does, so it must stop
+    the work that the lease protects.
 
     ``reason`` is one of:
 
     - "stolen": another caller has taken over the record.
-    - "absent": the record was deleted.
+    - "absent": the record was deleted, or has outlived its retention period (TTL).
     - "completed": the record has a result, or this holder has begun to store one.
     - "expired": no heartbeat succeeded in time, or ``max_hold`` has passed, so another caller may
       take over.
@@ -147,9 +147,10 @@ class OutcomeUnknown(TenureError):
     """The client does not know whether the command committed, for example because the response was
     lost. The command may still commit later.
 
-    It is safe to retry an acquire with this error's ``attempt`` ID, and a complete, release,
-    abandon or extend with the same token. ``seen`` is the error or response of the client's last
-    retry, if any. It does not show whether an earlier request committed.
+    After a purge or an erase, a retry may delete further records. It is safe to retry an acquire
+    with this error's ``attempt`` ID, and a complete, release, abandon or extend with the same
+    token. ``seen`` is the error or response of the client's last retry, if any. It does not show
+    whether an earlier request committed.
     """
 
     can_commit = True
@@ -164,8 +165,9 @@ class OutcomeUnknown(TenureError):
 
 
 class AlreadyInProgress(TenureError):
-    """Another caller holds the lease or lock, and did not finish within this call's wait. This call
-    has not run its action: retry later.
+    """Another caller holds the lease or lock, or has a transaction open on the same SQL receipt,
+    and did not finish within this call's wait. This call has not run its action or transaction:
+    retry later.
 
     ``holder`` is that caller's display name, and ``retry_after_ms`` is the number of milliseconds
     left on its lease. ``fingerprint_differs`` means that it uses the key for a different request.
@@ -199,7 +201,7 @@ class AlreadyInProgress(TenureError):
 
 class AlreadyComplete(TenureError):
     """No lease was granted, because the action for this key has already completed.
-    ``replay.payload`` is the stored result."""
+    ``replay.payload`` is the stored result, or None if the record was completed without one."""
 
     def __init__(self, replay: Replay) -> None:
         super().__init__("the record is complete")
@@ -247,10 +249,10 @@ class ResultTooLarge(NotRecorded):
     """The action ran and returned ``value``, but the encoded result has ``size`` bytes, which
     exceeds ``limit``, so it was not stored.
 
-    For one more lease period, or until the client is closed, ``client.complete(scope, key, token,
-    smaller)`` can store a smaller result. Otherwise the record is completed without its result: the
-    action does not run again, and duplicates raise :class:`ResultNotKept`. To make the smaller
-    result automatically, pass ``shrink`` to ``once``.
+    After ``once`` (but not ``once_many``), for one more lease period or until the client is closed,
+    ``client.complete(scope, key, token, smaller)`` can store a smaller result. Otherwise the record
+    is completed without its result: the action does not run again, and duplicates raise
+    :class:`ResultNotKept`. To make the smaller result automatically, pass ``shrink`` to ``once``.
     """
 
     def __init__(
@@ -263,8 +265,9 @@ class ResultTooLarge(NotRecorded):
 
 
 class ResultNotSerializable(NotRecorded):
-    """The action ran and returned ``value``, but the codec cannot encode that value. ``__cause__``
-    is the codec's exception.
+    """The action ran and returned ``value``, but its result cannot be stored: the codec cannot
+    encode it, the cluster refuses the payload as invalid, or it fails the ``strict_results`` check.
+    ``__cause__`` is the original exception.
 
     The record is completed without its result: the action does not run again, and duplicates raise
     :class:`ResultNotKept`.
@@ -279,8 +282,8 @@ class NoResult(TenureError):
     """An earlier call has completed the action, but its result cannot be returned. Do not run the
     action again.
 
-    Either the codec cannot decode the stored ``payload``, or the result was never stored, in which
-    case the error is the subclass :class:`ResultNotKept`.
+    Either the codec cannot decode the stored ``payload``, or the result was too large or could not
+    be encoded, in which case the error is the subclass :class:`ResultNotKept`.
     """
 
     def __init__(self, detail: str, payload: Payload | None) -> None:

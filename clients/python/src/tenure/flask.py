@@ -53,9 +53,9 @@ class Idempotency:
         vars(app).update(wsgi_app=self._keep_body, dispatch_request=self._dispatch_once)
 
     def drain(self) -> None:
-        """Shuts down gracefully: blocks until the running views have finished and their responses
-        are stored, and then closes the client. Meanwhile, new requests that would be deduplicated
-        get 503. Do not call it from a view, which would wait for itself."""
+        """Shuts down gracefully: blocks until the views of deduplicated requests have finished and
+        tried to store their responses, and then closes the client. Meanwhile, new requests that
+        would be deduplicated get 503. Do not call it from a view, which would wait for itself."""
         self._middleware.drain()
 
     def _keep_body(self, environ: wsgi.Environ, start: wsgi.Start) -> Iterable[bytes]:

@@ -24,8 +24,8 @@ from tenure.steps import Call, T
 
 class Held:
     """The lease that a running action holds on its record, as :func:`current_lease` returns it. It
-    has the fencing token, tells whether the lease is lost, and runs SQL transactions exactly once.
-    It is the base class of :class:`tenure.Lease` and :class:`tenure.AsyncLease`."""
+    has the fencing token, tells whether the lease is lost, and runs SQL transactions that commit at
+    most once. It is the base class of :class:`tenure.Lease` and :class:`tenure.AsyncLease`."""
 
     _is_entered = False
 
@@ -44,8 +44,9 @@ class Held:
 
     @property
     def lost(self) -> Flag:
-        """An event that is set when the action must stop: when the lease is lost, or its holder
-        ends it. The event is set before another caller can acquire the record."""
+        """An event that is set when the action must stop: when the lease is lost or may have
+        expired, or its holder ends it. The event is set before the lease can expire on the cluster.
+        An erase or an operator's action is noticed only at the next heartbeat."""
         # Most actions never ask for it. Threads that ask at the same time get the same one.
         flag: Flag = vars(self).get("_flag") or vars(self).setdefault(
             "_flag", self._new_flag(self._holding.time)
@@ -83,9 +84,10 @@ class Held:
 
     @property
     def deadline(self) -> float:
-        """The time until which the lease is certainly held, in seconds on the local monotonic clock
-        :func:`tenure.clock.now`. It is not a Unix time. Each successful heartbeat moves it
-        forward."""
+        """The time before which the lease cannot expire, in seconds on the local monotonic clock
+        :func:`tenure.clock.now`. It is not a Unix time. Each successful heartbeat moves it forward.
+        The value does not change if the lease ends early, so use :meth:`check` to test the
+        lease."""
         return self._holding.time.deadline
 
     def check(self) -> None:
@@ -109,7 +111,9 @@ class Held:
         self._holding.break_response()
 
     def close(self) -> None:
-        """Stops the heartbeats without releasing the record, so the lease expires by itself."""
+        """Stops the heartbeats without releasing the record, so the lease expires by itself.
+        Leaving the ``with`` block before then still ends the lease as usual: call :meth:`keep` to
+        prevent that. Does nothing while the client is storing a result in the background."""
         self._holding.stop()
 
     def transaction(
@@ -140,8 +144,8 @@ class Held:
         - ``wait``: how long to wait for another holder's open transaction. The default is 5
           seconds.
         - ``codec`` or ``returns``: the serializer, or the result's type for the JSON codec. The
-          default is the return annotation of ``body``, or else the codec of the call that has the
-          lease.
+          default is the codec of the call that has the lease. If that is the JSON codec, the return
+          annotation of ``body`` gives the type.
         - ``schema``: the database schema that contains the receipts table.
         - ``join``: what to do if a Django connection or a Session already has a transaction open.
           By default, the receipt joins it with a warning, and the record is completed only after

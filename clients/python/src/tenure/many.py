@@ -60,8 +60,8 @@ class Busy:
 @dataclass(frozen=True)
 class Failed:
     """The outcome of an item of ``once_many`` that is not done, and must be redelivered. ``error``
-    is what the action, ``key`` or ``fingerprint`` raised, or a :class:`TenureError`. Only for the
-    subclass :class:`Unrecorded` has the action succeeded."""
+    is what the action, ``key`` or ``fingerprint`` raised, or a :class:`TenureError`. The subclass
+    :class:`Unrecorded` differs: its action has succeeded, and it may need no redelivery."""
 
     error: Exception
 
@@ -71,7 +71,8 @@ class Unrecorded(Ran[T], Failed):
     """The outcome of an item of ``once_many`` whose action ran and returned ``value``, but whose
     result may not be stored. ``error`` is the :class:`NotRecorded` that says why. This class
     derives from both :class:`Ran` and :class:`Failed`, so test for ``Ran`` before you dead-letter
-    an item."""
+    an item. ``committable`` counts the item as done only if its result was too large or could not
+    be encoded."""
 
 
 Results = Optional[Sequence[T]]

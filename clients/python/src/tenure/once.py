@@ -56,8 +56,8 @@ class Ran(Generic[T]):
 @quick_init
 @dataclass(frozen=True)
 class Replayed(Generic[T]):
-    """The outcome of ``once``, or of an item of ``once_many``, if another call had already run the
-    action, so this call did not. ``value`` is the stored result, decoded."""
+    """The outcome of ``once``, or of an item of ``once_many``, if the record was already complete,
+    so this call did not run the action. ``value`` is the stored result, decoded."""
 
     value: T
 

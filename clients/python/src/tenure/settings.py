@@ -126,8 +126,9 @@ class Settings:
     @property
     def read_back_failures(self) -> int:
         """The number of action results that, when this client encoded and decoded them as a check,
-        did not come back equal. Duplicates of those actions get a value with other types, or an
-        error."""
+        could not be decoded or did not come back equal. Duplicates of those actions get a value
+        with other types, or an error. With ``strict_results``, such results raise instead, and are
+        not counted."""
         return self._cluster.read_back_failures
 
     @property

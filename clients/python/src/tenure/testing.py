@@ -239,7 +239,7 @@ class Cluster:
 
     def clear_faults(self) -> None:
         """Removes all request faults from the test cluster, so that later requests are processed
-        normally."""
+        normally. It does not end a leader fault, such as :meth:`crash_leader`."""
         self.call("DELETE", "faults")
 
     def crash_leader(self, back_after: Seconds = 1) -> int:
@@ -261,8 +261,8 @@ class Cluster:
 
     def call(self, method: str, path: str, body: object = None) -> Any:
         """Sends an HTTP request to the test cluster's control API at ``/v1/test/{path}``, with
-        ``body`` as JSON, and returns the parsed response. Raises ValueError with the server's
-        message if the response is an error."""
+        ``body`` as JSON (None sends no body), and returns the parsed response. Raises ValueError
+        with the server's message if the response is an error."""
         request = urllib.request.Request(
             f"http://{self.endpoints[0]}/v1/test/{path}",
             method=method,
@@ -294,8 +294,9 @@ class ClusterTestCase(unittest.TestCase):
 
     def run(self, result: unittest.TestResult | None = None) -> unittest.TestResult | None:
         # Unlike setUp, this also works for a subclass that does not call super().
-        """Runs one test with a new Tenure cluster, to which all clients in the process are
-        redirected until the test ends. The test runner calls this method."""
+        """Runs one test with a new Tenure cluster. Until the test ends, the existing clients in the
+        process use that cluster, and so do new clients that read ``TENURE_ENDPOINTS``. The test
+        runner calls this method."""
         with Cluster() as cluster, mock.patch.dict(os.environ):
             self.tenure_cluster = cluster
             os.environ["TENURE_ENDPOINTS"] = ",".join(cluster.endpoints)

@@ -113,9 +113,10 @@ class Idempotency:
                 current.reset(outer)
 
     def drain(self) -> None:
-        """Shuts down gracefully: blocks until the running handlers have finished and their
-        responses are stored, and then closes the client. Meanwhile, new requests that would be
-        deduplicated get 503. Do not call it from a handler, which would wait for itself."""
+        """Shuts down gracefully: blocks until the handlers of deduplicated requests have finished
+        and tried to store their responses, and then closes the client. Meanwhile, new requests that
+        would be deduplicated get 503. Do not call it from a handler, which would wait for
+        itself."""
         with self._gate.draining():
             self._client._connections().drive(self._gate.idle())
             self._client.close()

@@ -139,7 +139,7 @@ class Gate:
 
     def check_key_early(self, field: str | None) -> None:
         """Internal: validates the ``Idempotency-Key`` header value ``field`` before authentication,
-        and raises :class:`Problem` (400) if it is missing or malformed. Does nothing with
+        and raises :class:`Problem` (400) if it is None or malformed. Does nothing with
         ``allow_anonymous``, because an anonymous request needs no key."""
         if not self.options.allow_anonymous:
             self.key(field)
@@ -147,7 +147,8 @@ class Gate:
     def lets_pass(self, principal: object, field: str | None) -> bool:
         """Internal: returns whether a request skips deduplication because it is anonymous
         (``principal`` is None or empty) and ``allow_anonymous`` is set. Logs a warning the first
-        time that such a request has an ``Idempotency-Key`` header, whose value is ``field``."""
+        time that such a request has an ``Idempotency-Key`` header. ``field`` is that header's
+        value, or None without the header."""
         passes = self.options.allow_anonymous and principal in (None, "")
         if passes and field is not None:
             self.warn_once(
@@ -236,8 +237,10 @@ class Gate:
         run, or the stored response if the request has already completed.
 
         Raises :class:`Problem` if the key is in progress (409), was used for a different request
-        (422), or the cluster is unavailable (503). ``waits=False`` ignores the option ``wait``. End
-        a returned lease with :meth:`conclude`, :meth:`fail` or :meth:`leave`.
+        (422), or has no readable stored response, and with 503 during an outage, a shutdown or at
+        ``running_limit``. ``waits=False`` ignores the option ``wait``. ``accept_encoding`` is the
+        request's ``Accept-Encoding`` header, or None, and applies to a replay. End a returned lease
+        with :meth:`conclude`, :meth:`fail` or :meth:`leave`.
         """
         this = object()
         self._running.add(this)
@@ -347,10 +350,12 @@ class Gate:
     ) -> Call[Fields | Reply]:
         """Internal: ends the lease ``holding`` after the handler has produced the complete response
         ``reply``. Stores the response if it is final and ``may_store`` is true. Otherwise a retry
-        runs the handler again.
+        runs the handler again. Nothing is stored if the response was reported as incomplete, or the
+        handler's SQL receipt has failed.
 
-        Returns headers to add to the response, or an error response to send instead. If the body
-        exceeds ``response_limit``, ``reply`` needs only enough of it to exceed that limit.
+        Returns headers to add to the response (usually an empty list), or an error response to send
+        instead. If the body exceeds ``response_limit``, ``reply`` needs only enough of it to exceed
+        that limit.
         """
         if holding.is_response_broken:
             return (yield from self.fail(holding, None, has_head=True)) or []
@@ -392,7 +397,8 @@ class Gate:
     def end(self, holding: Holding, cause: Cause) -> Call[bool]:
         """Internal: ends a request's lease ``holding`` without storing a response, so that a retry
         runs the handler again. ``cause`` decides whether the lease is released, abandoned or left
-        to expire. Returns whether the lease had already been lost."""
+        to expire. Returns whether the lease had already been lost, but always False with the option
+        ``fallback``."""
         self.note("failed")
         was_lost = holding.was_lost() and self.breaker is None
         if not self._skips_cluster():
@@ -437,8 +443,9 @@ class Gate:
     def record(self, holding: Holding, payload: Payload) -> Call[Fields]:
         """Internal: stores ``payload``, an encoded response, in the cluster, and ends the request's
         lease ``holding``. Returns the headers to add to the response: none on success, and
-        ``Idempotency-Recorded: false`` if the response is not stored yet. A cluster error is
-        logged, not raised."""
+        ``Idempotency-Recorded: false`` if the cluster has not confirmed it. With ``return_early``,
+        the list may be empty before the response is stored. A cluster error is logged, not
+        raised."""
         self.note("ran")
         limits = holding.cluster.limits(self._timeout)
         try:

@@ -18,7 +18,8 @@ TURNED_AWAY = (307, 308, 401, 407, 421, 425)
 def is_last_word(status: int) -> bool:
     """Returns whether a response with this HTTP status is final, so that the middleware stores and
     replays it by default. True for 200 to 499, except the statuses that ask for a retry: 307, 308,
-    401, 407, 408, 419, 421, 425, 429 and 499."""
+    401, 407, 408, 419, 421, 425, 429 and 499. This function sees only the status: the middleware's
+    default also skips a 4xx that has ``Retry-After``."""
     return 200 <= status < 500 and status not in (*TURNED_AWAY, 408, 419, 429, 499)
 
 

@@ -47,7 +47,7 @@ class Reply:
 
     def fields_with_length(self) -> Fields:
         """Returns the response's headers with a ``Content-Length`` for its body appended. Nothing
-        is appended for status 204 or 304."""
+        is appended for status 204 or 304. An existing ``Content-Length`` is not removed."""
         length = [] if self.status in (204, 304) else [("content-length", str(len(self.body)))]
         return self.fields + length
 

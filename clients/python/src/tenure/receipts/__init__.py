@@ -59,7 +59,8 @@ def transaction(
     The transaction also stores the result in a *receipt*, a row of the table ``tenure_receipts``. A
     duplicate returns that result without calling ``body``. A concurrent duplicate waits in the
     database for up to ``wait`` seconds (5 by default), and then raises :class:`AlreadyInProgress`.
-    A duplicate with a different ``fingerprint`` raises :class:`FingerprintMismatch`.
+    If both calls have a ``fingerprint`` and the two differ, the duplicate raises
+    :class:`FingerprintMismatch`.
 
     ``db`` is a psycopg 3 or Django connection, a SQLAlchemy Engine, Connection or Session, or an
     :class:`Adapter`. ``body`` gets the library's transaction object, and must not commit or roll
@@ -96,7 +97,8 @@ async def atransaction(
     The transaction also stores the result in a *receipt*, a row of the table ``tenure_receipts``. A
     duplicate returns that result without calling ``body``. A concurrent duplicate waits in the
     database for up to ``wait`` seconds (5 by default), and then raises :class:`AlreadyInProgress`.
-    A duplicate with a different ``fingerprint`` raises :class:`FingerprintMismatch`.
+    If both calls have a ``fingerprint`` and the two differ, the duplicate raises
+    :class:`FingerprintMismatch`.
 
     ``db`` is an asyncpg Pool or Connection, a psycopg 3 AsyncConnection, a SQLAlchemy AsyncEngine,
     AsyncConnection or AsyncSession, or an :class:`AsyncAdapter`. ``body`` gets the library's
@@ -115,7 +117,8 @@ async def atransaction(
 def schema(dialect: str, *, schema: str | None = None) -> list[str]:
     """Returns the SQL statements that create the table ``tenure_receipts``, for you to run in a
     migration. ``dialect`` is "postgresql", "mysql", "mariadb" or "sqlite". ``schema`` is an
-    existing schema (in MySQL, a database) in which to create the table."""
+    existing schema (in MySQL, a database) in which to create the table. None uses the connection's
+    default."""
     found = dialect_of(dialect)
     return found.create(found.table(schema))
 

@@ -47,8 +47,8 @@ class _Common:
     def error_code(self, error: BaseException) -> str | int | None:
         """Returns the SQLSTATE or MySQL error number of a database exception, from which Tenure
         recognizes lock timeouts and similar failures. The default returns None, and Tenure then
-        looks at ``sqlstate``, ``pgcode`` and the first argument of the exception and of its cause.
-        Override this method if your library has the code elsewhere."""
+        looks at ``sqlstate``, ``pgcode`` and the first argument of the exception, of its ``orig``
+        and of its cause. Override this method if your library has the code elsewhere."""
         return None
 
     def escape(self, name: str) -> str:

@@ -89,7 +89,8 @@ def note_savepoint(tx: object) -> Callable[[], None]:
 def keep_writes() -> None:
     """Makes the current HTTP request commit its database writes even if it responds with a 4xx, for
     example to count a failed login. By default, a middleware that runs the handler in a SQL
-    transaction (a whole-request receipt) rolls the writes back after a 4xx. A 5xx still rolls back.
-    Outside such a handler, the call does nothing."""
+    transaction (a whole-request receipt) rolls the writes back after a 4xx. A 5xx still rolls back,
+    as does a request whose transaction has already failed. Outside such a handler, the call does
+    nothing."""
     if (request := open_request()) is not None:
         request.keeps_writes = True

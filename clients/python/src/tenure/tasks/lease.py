@@ -99,8 +99,8 @@ class AsyncLease(Held):
     blocked.
 
     Call :meth:`complete` to store a result. Otherwise, a normal exit deletes the record, unless you
-    called :meth:`keep`. After an exception, the ``on_error`` option of :meth:`AsyncClient.lease`
-    applies.
+    called :meth:`keep` or committed a receipt with this lease. After an exception, the ``on_error``
+    option of :meth:`AsyncClient.lease` applies.
     """
 
     if TYPE_CHECKING:
@@ -141,8 +141,9 @@ class AsyncLease(Held):
         timeout: Duration | None = None,
     ) -> Coroutine[Any, Any, Completed]:
         """Stores ``payload`` as the action's result, and ends the lease. Duplicates get the result
-        for ``ttl`` seconds (by default, the TTL of the acquire). If the caller is cancelled, the
-        client still stores the result in the background.
+        for ``ttl`` seconds (by default, the TTL of the acquire). A ``payload`` of None completes
+        the record without a result. If the caller is cancelled, the client still stores the result
+        in the background.
 
         Raises :class:`LeaseLost` if another caller has taken over. After :class:`PayloadTooLarge`,
         call again with a smaller payload.

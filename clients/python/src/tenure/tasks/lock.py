@@ -20,8 +20,9 @@ class AsyncLock(HeldLock):
 
     @property
     def lost(self) -> AsyncLost:
-        """An ``asyncio.Event`` that is set when the lock is lost or released, before another caller
-        can acquire it. Stop the protected work when it is set."""
+        """An ``asyncio.Event`` that is set when the lock is lost or released, and before its lease
+        can expire on the cluster. An erase or an operator's action is noticed only at the next
+        heartbeat. Stop the protected work when it is set."""
         return self._lease.lost
 
 

@@ -111,9 +111,10 @@ class Client(Settings):
 
     def close(self) -> None:
         """Closes the client's connections, after waiting until the results of finished actions are
-        stored. Calls that are waiting for a lock raise :class:`Unavailable`, and so do new ``lock``
-        calls meanwhile. Running lock blocks and cleanup requests get up to ``close_timeout`` (3
-        seconds by default) to finish. The client can be used again afterwards."""
+        stored or their retries end (``record_within``). It does not wait for running actions. Calls
+        that are waiting for a lock raise :class:`Unavailable`, and so do new ``lock`` calls
+        meanwhile. Running lock blocks and cleanup requests get up to ``close_timeout`` (3 seconds
+        by default) to finish. The client can be used again afterwards."""
         connections = self._connections()
         with self._keeper.closing() as until:
             connections.drive(self._keeper.wait_for_locks(until))
@@ -122,8 +123,9 @@ class Client(Settings):
 
     def shutdown(self) -> None:
         """Closes the client permanently, after waiting until the results of finished actions are
-        stored. Calls that are waiting for a lock raise :class:`Unavailable`, and so does any later
-        ``lock``, ``lease`` or ``once``."""
+        stored or their retries end (``record_within``). It does not wait for running actions. Calls
+        that are waiting for a lock raise :class:`Unavailable`, and so does any later ``lock``,
+        ``lease`` or ``once``."""
         with self._keeper.closing():
             try:
                 self.close()
@@ -161,7 +163,7 @@ class Client(Settings):
         ``lease`` is how long the lease lasts (30 seconds by default), and ``ttl`` is how long the
         record is stored (24 hours by default). ``attempt`` is the attempt ID, which is random by
         default. Pass the ID of an earlier call, such as ``OutcomeUnknown.attempt``, to get that
-        call's lease back.
+        call's lease back if it still holds the record.
         """
         command = Acquire(
             scope, key, lease, ttl, fingerprint=fingerprint, attempt=attempt or new_attempt()
@@ -184,7 +186,8 @@ class Client(Settings):
     ) -> Completed:
         """Stores ``payload`` as the result of a record's action, and ends the lease. When the call
         returns, a majority of the nodes have the result on disk, and duplicates get it for ``ttl``
-        seconds (by default, the TTL of the acquire).
+        seconds (by default, the TTL of the acquire). A ``payload`` of None completes the record
+        without a result.
 
         ``token`` is the fencing token from the acquire. Raises :class:`LeaseLost` if it no longer
         holds the record, and :class:`PayloadTooLarge` for a payload over 1 MiB. Repeating the call
@@ -249,14 +252,17 @@ class Client(Settings):
         """Waits up to ``wait`` seconds for the holder of a record to finish, without acquiring the
         record. Returns :class:`Replay` with the result if the record is complete, :class:`Absent`
         if there is no record, :class:`LeaseExpired` if the holder's lease has expired, and
-        :class:`TimedOut` if the record is still in progress when the time is up. A timeout raises
-        nothing."""
+        :class:`TimedOut` if the record is still in progress when the time is up. The end of
+        ``wait`` raises nothing. ``timeout`` is the additional time for reaching the cluster, after
+        which the call raises :class:`Unavailable`."""
         call = operations.wait(self._cluster, scope, key, self._cluster.limits(timeout, wait))
         return self._connections().drive(call)
 
     def purge(self, limit: int | None = None, *, timeout: Duration | None = None) -> Purged:
-        """Deletes up to ``limit`` expired records (1000 by default), in any scope. The cluster also
-        does this automatically, so applications rarely need this call."""
+        """Frees the storage of up to ``limit`` records, in any scope, whose retention period (TTL)
+        has ended and that already count as absent. An expired lease alone does not qualify.
+        ``limit`` is 1 to 10,000, and None means 1000. The cluster also does this automatically, so
+        applications rarely need this call."""
         return self._connections().drive(
             operations.purge(self._cluster, limit, self._cluster.limits(timeout))
         )
@@ -332,7 +338,7 @@ class Client(Settings):
     ) -> builtins.list[Answer | TenureError]:
         """Sends up to 128 independent commands in one request. The batch is not a transaction: each
         command succeeds or fails by itself. Returns a list with each command's response or error,
-        in order. Raises only if the request as a whole fails."""
+        in order. Raises only if the request as a whole fails, or a command cannot be encoded."""
         call = operations.batch(self._cluster, commands, self._cluster.limits(timeout))
         return self._connections().drive(call)
 
@@ -351,7 +357,8 @@ class Client(Settings):
     ) -> Lease:
         """Acquires the lease on a record, for use as a context manager. Inside the block, the
         client extends the lease with heartbeats. Call the lease's ``complete`` there to store a
-        result: a normal exit without a result deletes the record.
+        result: a normal exit without a result deletes the record, unless you called ``keep`` or
+        committed a receipt.
 
         Raises :class:`AlreadyComplete`, with the stored result, if the action has already
         completed. Raises :class:`AlreadyInProgress` if another caller still holds the lease after
@@ -366,8 +373,9 @@ class Client(Settings):
           crash, gets its own lease back.
         - ``on_error``: what happens if the block raises. "release" deletes the record, "abandon"
           ends the lease so that the next holder sees ``may_have_run``, and "keep" lets the lease
-          expire. The default is to release, unless an earlier run may have had its side effect, or
-          the scope's takeover policy is manual.
+          expire. The default is to release, but to abandon if an earlier run may have had its side
+          effect, or the scope's takeover policy is manual. An interrupt or a cancellation never
+          releases, and :class:`Unsure` always lets the lease expire.
         """
         given = Given(lease=lease, ttl=ttl, wait=wait, timeout=timeout, on_error=on_error)
         options = self._options(given)
@@ -402,12 +410,14 @@ class Client(Settings):
         ``wait_through_outage`` makes it keep waiting until ``timeout``.
 
         Leaving the block releases the lock, also after an exception, except that in a manual scope
-        an exception leaves the lock for an operator. The exit raises :class:`LeaseLost` if the lock
-        was lost, or was held for longer than ``max_hold`` seconds.
+        an exception leaves the lock for an operator. After ``keep`` or :class:`Unsure`, the lock is
+        left to expire. Unless the block raises its own exception, the exit raises
+        :class:`LeaseLost` if the lock was lost, or was held for longer than ``max_hold`` seconds
+        (no limit by default).
 
         A ``limit`` from 2 to 256 makes the lock a semaphore with that many holders. ``lease`` is
         how long a crashed holder blocks the lock (30 seconds by default). ``holder`` is the display
-        name that :meth:`holders` reports.
+        name that :meth:`holders` reports, by default the client's.
         """
         locking = Locking(
             self._keeper, scope, key, timeout, limit, lease, holder, max_hold, wait_through_outage
@@ -499,17 +509,18 @@ class Client(Settings):
         then sees ``current_lease().may_have_run``.
 
         If ``fn`` raises, the exception propagates, nothing is stored, and the next caller runs
-        ``fn`` again. By default the record is deleted. After a cancellation, an interrupt or a
-        takeover, and in a manual scope (one where an operator resolves expired leases), the lease
-        is abandoned instead, so the next holder sees ``may_have_run``. After :class:`Unsure`, or if
-        ``fn`` may still be running in a thread, the lease is left to expire.
+        ``fn`` again. By default the record is deleted. After a cancellation, an interrupt, a
+        takeover, a resumed attempt or a committed receipt, and in a manual scope (one where an
+        operator resolves expired leases), the lease is abandoned instead, so the next holder sees
+        ``may_have_run``. After :class:`Unsure`, or if ``fn`` may still be running in a thread, the
+        lease is left to expire.
 
         Raises :class:`AlreadyInProgress` if another caller is running the action,
         :class:`FingerprintMismatch` if the key was completed for a different request, and
         :class:`NoResult` if an earlier result cannot be returned. Raises :class:`NotRecorded`,
-        which has the value, if ``fn`` returned but its result could not be stored in time. The
-        client then retries in the background, as it does if the caller is cancelled after ``fn``
-        returns.
+        which has the value, if ``fn`` returned but its result could not be stored in time. If a
+        retry can help, the client then retries in the background, as it does if the caller is
+        cancelled after ``fn`` returns.
 
         Durations are seconds or timedeltas. The options are:
 
@@ -531,9 +542,9 @@ class Client(Settings):
         - ``timeout``: the limit for acquiring, and again for storing the result. It does not limit
           ``fn``. The default is the client's ``timeout``.
         - ``max_hold``: how long ``fn`` may run before its heartbeats stop, so that a hung ``fn``
-          cannot block the key forever. With this option, asyncio cancels ``fn`` then, or if the
-          lease is lost earlier. A late result is still stored, unless another caller has taken
-          over.
+          cannot block the key forever. By default there is no limit. With this option,
+          the asyncio client cancels ``fn`` then, or if the lease is lost earlier. A thread is not
+          interrupted. A late result is still stored, unless another caller has taken over.
         - ``join``: for a call inside an HTTP request that a middleware runs in a SQL transaction.
           True stores the result only after that transaction commits, and False stores it at once.
           The default stores it at once, and logs a warning.
@@ -665,9 +676,9 @@ class Client(Settings):
 
         The action runs for one new item at a time, in order, and a failure does not stop the later
         items. Items with the same key run once. An item does not start if its lease was lost. With
-        ``together=True``, the action is called once with the list of all new items, and returns
-        None or a list with one result per item. If that call raises, all the items fail, and their
-        next holders see ``may_have_run``.
+        ``together=True``, the action is called once with the list of all new items, and returns a
+        list with one result per item, or None to store None for each. If that call raises, all the
+        items fail, and their next holders see ``may_have_run``.
 
         Returns one outcome per item: :class:`Ran`, :class:`Replayed`, :class:`NotKept`,
         :class:`Busy`, :class:`Failed` or :class:`Unrecorded`. ``committable`` on the returned
@@ -676,7 +687,8 @@ class Client(Settings):
         propagates.
 
         ``lease`` defaults to 30 seconds, and ``ttl``, how long results are stored, to 24 hours.
-        ``fingerprint`` returns the hash of an item. :meth:`once` describes the other options.
+        ``fingerprint`` returns the hash of an item, or None to skip the check for a reused key.
+        :meth:`once` describes the other options.
         """
         chosen = self._codec(codec, returns, action, together)
         options = self._options(

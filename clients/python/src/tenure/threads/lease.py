@@ -37,8 +37,8 @@ class Lost(threading.Event):
         return super().is_set() or self._lease.over() is not None
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Blocks until the lease is lost or ended, or for at most ``timeout`` seconds. Returns True
-        if the lease is lost or ended, and False on a timeout."""
+        """Blocks until the lease is lost or ended, or for at most ``timeout`` seconds (None means
+        no limit). Returns True if the lease is lost or ended, and False on a timeout."""
         until = math.inf if timeout is None else time.monotonic() + timeout
         while not self.is_set():
             left = until - time.monotonic()
@@ -53,9 +53,10 @@ class Lease(Held, SignalSafe):
     heartbeats extend the lease only inside the block.
 
     Call :meth:`complete` to store a result. Otherwise, a normal exit deletes the record, unless you
-    called :meth:`keep`. After an exception, the ``on_error`` option of :meth:`Client.lease`
-    applies. If the cluster is unreachable on exit, the exit raises nothing, and the client retries
-    in the background, as it does for a failed ``complete``.
+    called :meth:`keep` or committed a receipt with this lease. After an exception, the ``on_error``
+    option of :meth:`Client.lease` applies. If the cluster is unreachable on exit, the exit raises
+    nothing. The client retries a failed ``complete`` in the background, and also a release or
+    abandon unless you passed your own ``attempt``.
 
     The lease belongs to the process that entered the block. A forked child that leaves the block
     changes nothing.
@@ -96,27 +97,27 @@ class Lease(Held, SignalSafe):
         timeout: Duration | None = None,
     ) -> Completed:
         """Stores ``payload`` as the action's result, and ends the lease. Duplicates get the result
-        for ``ttl`` seconds (by default, the TTL of the acquire). The event ``lost`` is set before
-        the request is sent.
+        for ``ttl`` seconds (by default, the TTL of the acquire). A ``payload`` of None completes
+        the record without a result. The event ``lost`` is set before the request is sent.
 
-        Raises :class:`LeaseLost` if another caller has taken over. After any other error whose
-        ``can_commit`` is false, the lease is still held. After :class:`PayloadTooLarge`, call again
-        with a smaller payload. Otherwise the record is completed without its result, and duplicates
-        of ``once`` raise :class:`ResultNotKept`.
+        Raises :class:`LeaseLost` if another caller has taken over. Any other error whose
+        ``can_commit`` is false does not end the lease. After :class:`PayloadTooLarge`, call again
+        with a smaller payload. If you do not, the record is completed without its result, and
+        duplicates of ``once`` raise :class:`ResultNotKept`.
         """
         return self._connections().drive(self._complete(payload, ttl, timeout))
 
     def release(self, *, timeout: Duration | None = None) -> Released:
         """Ends the lease by deleting the record, so that the next caller runs the action as if it
-        were the first. If no node responds in time, the call raises, and the client retries in the
-        background."""
+        were the first. If no node responds in time, the call raises. The client then retries in the
+        background while the lease lasts, unless you passed your own ``attempt``."""
         call = self._holding.give_back("release", self._holding.cluster.limits(timeout))
         return cast("Released", self._connections().drive(call))
 
     def abandon(self, *, timeout: Duration | None = None) -> Abandoned:
         """Ends the lease at once without a result, but leaves the record, so that the next holder
-        sees ``may_have_run``. If no node responds in time, the call raises, and the client retries
-        in the background."""
+        sees ``may_have_run``. If no node responds in time, the call raises. The client then retries
+        in the background while the lease lasts, unless you passed your own ``attempt``."""
         call = self._holding.give_back("abandon", self._holding.cluster.limits(timeout))
         return cast("Abandoned", self._connections().drive(call))
 

@@ -25,8 +25,9 @@ class Lock(HeldLock):
 
     @property
     def lost(self) -> Lost:
-        """A ``threading.Event`` that is set when the lock is lost or released, before another
-        caller can acquire it. Stop the protected work when it is set."""
+        """A ``threading.Event`` that is set when the lock is lost or released, and before its lease
+        can expire on the cluster. An erase or an operator's action is noticed only at the next
+        heartbeat. Stop the protected work when it is set."""
         return self._lease.lost
 
 
