@@ -49,18 +49,19 @@ type Adapter[Tx any] struct {
 	// The default is the connection's search path or database.
 	Schema string
 
-	// Transaction calls f once, in a new transaction that is not nested in another. It commits if f
-	// returns nil, and rolls back after an error or a panic. [sql.LevelDefault] must leave the
-	// isolation level as the connection has it. Afterwards, statements through the Tx must fail. On MySQL,
-	// autocommit must be off meanwhile, or a body that ignores a deadlock commits its later writes.
+	// Transaction is required for every dialect. It calls f once, in a new transaction that is not
+	// nested in another. It commits if f returns nil, and rolls back after an error or a panic.
+	// [sql.LevelDefault] must leave the isolation level as the connection has it. Afterwards,
+	// statements through the Tx must fail. On MySQL it must also turn autocommit off while f runs, or
+	// a body that ignores a deadlock commits its later writes.
 	Transaction func(ctx context.Context, level sql.IsolationLevel, f func(Tx) error) error
 	// Query runs one statement in tx, and returns its rows. The statement uses the dialect's
 	// placeholders, and each value is a string or nil. If tx has already been committed or rolled
 	// back, the error should be [sql.ErrTxDone].
 	Query func(ctx context.Context, tx Tx, statement string, values ...any) (Rows, error)
 
-	// Exec runs one statement in tx, and returns the number of affected rows. It is optional, and
-	// saves two statements per receipt on MySQL.
+	// Exec runs one statement in tx, and returns the number of affected rows. Only the MySQL dialect
+	// calls it. If it is nil, the client uses Query, at the cost of two more statements per receipt.
 	Exec func(ctx context.Context, tx Tx, statement string, values ...any) (int64, error)
 	// ErrorCode is optional. It returns an error's SQLSTATE on PostgreSQL and its number on MySQL, or
 	// "". The default knows the errors of pgx, lib/pq and go-sql-driver/mysql, also when wrapped. A
@@ -83,7 +84,7 @@ func (a Adapter[Tx]) CreateTable() string {
 // olderThan. It returns how many it deleted, even after an error. Each transaction deletes up to
 // batch rows, or 1000 if batch is 0.
 //
-// A key runs again once its receipt is deleted and its record has expired.
+// A key runs again once its receipt is deleted and its record's TTL has ended.
 func (a Adapter[Tx]) Sweep(ctx context.Context, olderThan time.Duration, batch int) (deleted int64, err error) {
 	db, err := a.open()
 	switch {

@@ -93,17 +93,19 @@ type Event struct {
 type EventKind string
 
 const (
-	// EventRan means that an action has run, and its result is recorded.
+	// EventRan means that an action has run, and its record is now complete.
 	EventRan EventKind = "ran"
 	// EventReplayed means that a call did not run its action, because an earlier call had completed
 	// the record.
 	EventReplayed EventKind = "replayed"
-	// EventTookOver means that a call took over from a holder whose lease had ended.
+	// EventTookOver means that a call took over from a holder whose lease had expired or was
+	// abandoned.
 	EventTookOver EventKind = "took_over"
 	// EventLost means that a holder lost its lease before it had ended it.
 	EventLost EventKind = "lost"
-	// EventWaited means that a call that was allowed to wait for another holder got its response.
-	// [Event.Duration] is how long that took.
+	// EventWaited means that a call that was allowed to wait for another holder has finished its
+	// acquire, with or without success, even if there was no other holder. [Event.Duration] is how
+	// long that took.
 	EventWaited EventKind = "waited"
 	// EventUnreplayable means that an action returned a result that its duplicates cannot get.
 	EventUnreplayable EventKind = "unreplayable"

@@ -55,7 +55,8 @@ type Predecessor struct {
 
 // A Record is the state that the cluster stores for one scope and key, as [Client.Get] returns it.
 type Record struct {
-	// Complete is true if the action has finished, and false if the record is still in progress.
+	// Complete is true if the record was completed. It is false if the record is still in progress,
+	// even if its lease has expired.
 	Complete    bool
 	Token       uint64
 	Holder      string
@@ -73,8 +74,8 @@ type Record struct {
 }
 
 // Acquire requests the lease on a scope and key. It sends no heartbeats: call [Client.Extend]
-// yourself. If the action has already run, the error is an [AlreadyCompleteError] with the result.
-// If another caller holds the lease, it is an [InProgressError].
+// yourself. If an earlier call has completed the record, the error is an [AlreadyCompleteError]
+// with the result. If another caller holds the lease, it is an [InProgressError].
 func (c *Client) Acquire(ctx context.Context, scope, key string, opts ...Option) (*Grant, error) {
 	return c.acquireAlone(ctx, one(scope, key), opts)
 }
@@ -176,7 +177,8 @@ func (c *Client) Get(ctx context.Context, scope, key string, opts ...Option) (*R
 
 // Waited is the state in which [Client.Wait] has found a record.
 type Waited struct {
-	// Outcome is "complete", "absent", "lease_expired" or "timeout".
+	// Outcome is "complete", "absent" (there is no record), "lease_expired" (the record is in
+	// progress, but its lease has ended) or "timeout" (the lease was still held when the wait ended).
 	Outcome string
 	// Payload is the result of a complete record, if it has one.
 	Payload *Payload
@@ -199,8 +201,8 @@ func (c *Client) Wait(ctx context.Context, scope, key string, d time.Duration, o
 	return Waited{a.Outcome, (*Payload)(a.Payload)}, nil
 }
 
-// Purge deletes up to limit expired records, and reports whether more remain. The cluster also
-// purges automatically. The client does not retry a purge whose outcome is unknown.
+// Purge deletes up to limit records whose TTL has ended, and reports whether more remain. The
+// cluster also purges automatically. The client does not retry a purge whose outcome is unknown.
 func (c *Client) Purge(ctx context.Context, limit int, opts ...Option) (deleted int, more bool, err error) {
 	o, err := c.options(opts)
 	if err != nil {

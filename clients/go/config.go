@@ -38,17 +38,18 @@ type Config struct {
 	IgnoreEnvironment bool
 
 	// Credential is the secret that authenticates the client, in the form tnr_ID_SECRET.
-	// CredentialFile is the path of a file that contains it, which is read again when it changes.
-	// If both are empty, they default to TENURE_CREDENTIAL and TENURE_CREDENTIAL_FILE. The
-	// credential is sent only over TLS.
+	// CredentialFile is the path of a file that contains it, which is read again when it changes. If
+	// both are set, Credential is used. If both are empty, they default to TENURE_CREDENTIAL and
+	// TENURE_CREDENTIAL_FILE. The credential is sent only over TLS.
 	Credential, CredentialFile string
 	// CA is the certificates to trust, as PEM text or the path of a PEM file. The file is read
 	// again when it changes. The default is TENURE_CA, unless TLS has RootCAs.
 	CA string
-	// TLS is an optional custom TLS configuration. The client uses TLS if this field, a CA or a
-	// credential is set.
+	// TLS is an optional custom TLS configuration. The client uses TLS for an https:// endpoint, and
+	// for a host:port endpoint if this field, a CA or a credential is set.
 	TLS *tls.Config
-	// DialContext opens connections, for example through a proxy.
+	// DialContext opens connections, for example through a proxy. If it is nil, the client dials
+	// directly.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 
 	// Holder is the display name of this process. The default has the host name and the process id.
@@ -68,17 +69,19 @@ type Config struct {
 	// returned. The default is 5 min.
 	RecordWithin time.Duration
 
-	// Observe is called with each [Event], from many goroutines. It must not block.
+	// Observe is an optional callback for metrics. It is called with each [Event], from many
+	// goroutines, and must not block.
 	Observe func(Event)
 	// TraceParent returns the W3C traceparent for a call's context, or "" if there is none. A node
-	// that exports traces adds its spans to that trace. For a batch of calls, the node uses the
-	// first sampled trace.
+	// that exports traces adds its spans to that trace. For a batch of calls, the node uses the first
+	// sampled trace. It is optional, and a span from tenureotel takes precedence.
 	TraceParent func(context.Context) string
 	// Logger receives background failures that no call returns. The default is [slog.Default].
 	Logger *slog.Logger
 
 	// StrictResults returns [ErrUnencodable] to the first caller if its result cannot be read back as
-	// the same value. By default that caller succeeds, with a warning and an [EventUnreplayable].
+	// the same value. The record is then completed without a result. By default that caller succeeds,
+	// with a warning and an [EventUnreplayable].
 	StrictResults bool
 
 	// CloseTimeout is how long [Client.Shutdown] waits in total for running [Client.Lock]

@@ -31,7 +31,7 @@ func TransactionWithoutLease[T any, K Key](ctx context.Context, db Database, sco
 
 // Sweep deletes the receipts that are older than olderThan, in transactions of up to batch rows
 // (1000 if 0), and returns how many it deleted. A key runs again once its receipt is deleted and
-// its record has expired.
+// its record's TTL has ended.
 func (db Database) Sweep(ctx context.Context, olderThan time.Duration, batch int) (deleted int64, err error) {
 	return db.Adapter().Sweep(ctx, olderThan, batch)
 }

@@ -27,7 +27,8 @@ var (
 	// happen. The lease is then left to expire instead of being released. See [Unsure].
 	ErrUnsure = errors.New("the action may have had its effect")
 	// ErrNotBegun is for an action to return if it certainly had no side effect. The lease is then
-	// released, even in a manual scope, unless an earlier attempt may have run.
+	// released, even in a manual scope, unless an earlier attempt may have run: then it is abandoned.
+	// [Lease.End] lists all the rules.
 	ErrNotBegun = errors.New("the action has not begun")
 )
 

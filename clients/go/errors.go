@@ -16,8 +16,8 @@ import (
 var (
 	// ErrInProgress means that another caller holds the lease. [InProgressError] has the details.
 	ErrInProgress = errors.New("tenure: the record is in progress")
-	// ErrAlreadyComplete means that the action has already run. [AlreadyCompleteError] has its
-	// result.
+	// ErrAlreadyComplete means that an earlier call has completed the record. [AlreadyCompleteError]
+	// has its result.
 	ErrAlreadyComplete = errors.New("tenure: the record is complete")
 	// ErrFingerprintMismatch means that the key was already used for a different request.
 	// [FingerprintMismatchError] has the details.
@@ -39,8 +39,9 @@ var (
 	ErrUnavailable = errors.New("tenure: no node took the request in time")
 	// ErrClosed means that the client was closed, and refuses new acquires.
 	ErrClosed = errors.New("tenure: the client is closed")
-	// ErrUnencodable means that the action ran, but the codec cannot encode its result. The record
-	// is completed without a result, so the action does not run again.
+	// ErrUnencodable means that the action ran, but the codec cannot encode its result or, with
+	// [Config.StrictResults], cannot read it back. The record is completed without a result, so the
+	// action does not run again.
 	ErrUnencodable = errors.New("it cannot be serialized")
 	// ErrNotKept means that the action ran in an earlier call, but its result was not stored
 	// because it was too large or could not be encoded.
@@ -106,12 +107,13 @@ func invalid(field, format string, args ...any) error {
 // action. Retry later: if that holder dies, the action runs only when someone calls again.
 type InProgressError struct {
 	Holder string
-	// RetryAfter is the time left on the current holder's lease.
+	// RetryAfter is the time left on the current holder's lease, which heartbeats may extend. It is
+	// 1 s if another transaction has locked the receipt.
 	RetryAfter time.Duration
 	// Expired means that the lease has ended in a manual scope. No retry helps until an operator acts.
 	Expired bool
-	// FingerprintDiffers means that the current holder uses this key for a request with a different
-	// fingerprint (request hash).
+	// FingerprintDiffers means that this call and the current holder both have fingerprints (request
+	// hashes), and these differ.
 	FingerprintDiffers bool
 	// Position is the index of the affected record, in a call for several records such as
 	// [Client.AcquireAll].
@@ -130,8 +132,8 @@ func (e *InProgressError) Error() string {
 // Is makes [errors.Is] match this error with [ErrInProgress].
 func (e *InProgressError) Is(target error) bool { return target == ErrInProgress }
 
-// An AlreadyCompleteError means that no lease was granted, because the action has already run. It
-// contains the stored result.
+// An AlreadyCompleteError means that no lease was granted, because an earlier call has completed
+// the record. It contains the stored result, if there is one.
 type AlreadyCompleteError struct {
 	// Token is the fencing token of the holder that completed the record.
 	Token uint64
@@ -174,8 +176,10 @@ func (e *FingerprintMismatchError) Is(target error) bool { return target == ErrF
 type LeaseLostError struct {
 	// Reason says why the lease is lost. The cluster reports "absent" (the record was deleted),
 	// "stolen" (another caller took over) or "completed". A [Lease] also reports "expired" if no
-	// heartbeat succeeded in time, "max_hold" after [WithMaxHold], and "completed", "released",
-	// "abandoned" or "kept" once the holder itself has ended the lease.
+	// heartbeat succeeded in time, "max_hold" after [WithMaxHold], and "completed", "released" or
+	// "abandoned" once the holder itself has ended the lease. "kept" means that the client has stopped
+	// the heartbeats and lets the lease expire: after the ending [Keep], or after it has given up
+	// storing a result.
 	Reason string
 	// CurrentToken is the fencing token of the holder that took over or completed the record, or 0
 	// if it is unknown.
@@ -217,7 +221,8 @@ func (e *TooLargeError) Is(target error) bool { return target == ErrTooLarge }
 // the command again with the same token, or with [WithAttempt].
 type UnknownError struct {
 	// Attempt is the attempt ID of the acquire. Retry with [WithAttempt] to get the lease if it was
-	// granted. It is empty if the client withdraws the acquire itself: see [WithoutResume].
+	// granted. It is empty for other commands, and if the client withdraws the acquire itself: see
+	// [WithoutResume].
 	Attempt string
 	// Err is the last failure, such as a network error, the context's error or the refusal of a
 	// retry. It does not tell whether an earlier try committed.
@@ -234,7 +239,7 @@ func (e *UnknownError) Unwrap() error { return e.Err }
 // A NotRecordedError means that the action has returned, but its result is not stored, or not yet.
 // [Once] returns the action's value together with this error. What happens next depends on Err:
 //
-//   - [ErrLeaseLost]: nothing. Another holder may run the action again.
+//   - [ErrLeaseLost]: the client does not retry. Another holder may run the action again.
 //   - [ErrUnencodable]: the record is complete, and duplicates get [ErrNotKept].
 //   - [ErrTooLarge]: duplicates get [ErrNotKept], unless Lease.Complete stores a smaller result
 //     before the lease is closed. Once closes it after one more lease duration, or when the client

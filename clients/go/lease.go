@@ -52,9 +52,9 @@ type Lease struct {
 	isSealed            bool // the action has returned, so no transaction may begin
 }
 
-// Lease acquires the lease on a scope and key, and keeps it alive with heartbeats. If the action
-// has already run, the error is an [AlreadyCompleteError]. If another caller holds the lease, it is
-// an [InProgressError].
+// Lease acquires the lease on a scope and key, and keeps it alive with heartbeats. If an earlier
+// call has completed the record, the error is an [AlreadyCompleteError]. If another caller holds
+// the lease, it is an [InProgressError].
 //
 // The caller must end the lease, usually by deferring [Lease.Close], or it is held until the
 // process exits. Cancelling ctx cancels [Lease.Context] but does not end the lease, because the
@@ -86,9 +86,9 @@ func withHoldLimit(lease *Lease, err error) (*Lease, error) {
 }
 
 // Hold acquires a lease, and keeps it alive with heartbeats while f runs. If f returns nil without
-// calling [Lease.Complete], the record is deleted, so the next caller runs again. If f returns an
-// error, [Lease.End] decides how the lease ends. A lost lease is only logged: use [Client.Lock] to
-// get an error for it.
+// calling [Lease.Complete], the record is deleted, so the next caller runs again, except after
+// [Lease.Keep], a receipt or a lost lease. [Lease.End] lists these rules, and those for an error of
+// f, which Hold returns. A lost lease is only logged: use [Client.Lock] to get an error for it.
 func (c *Client) Hold(ctx context.Context, scope, key string, f func(context.Context, *Lease) error, opts ...Option) error {
 	lease, err := c.Lease(ctx, scope, key, opts...)
 	if err != nil {
@@ -188,8 +188,9 @@ func (l *Lease) MayHaveRun() bool { return l.grant.MayHaveRun() }
 // a [LeaseLostError].
 func (l *Lease) Context() context.Context { return l.ctx }
 
-// Err returns nil while the lease is certainly held, and otherwise a [LeaseLostError]. It reads the
-// clock, so after a pause of the process it reports a loss sooner than [Lease.Context] does.
+// Err returns nil while the lease is certainly held, and otherwise a [LeaseLostError], also after
+// the holder itself has ended the lease. It reads the clock, so after a pause of the process it
+// reports a loss sooner than [Lease.Context] does.
 func (l *Lease) Err() error {
 	l.mu.Lock()
 	defer l.unlock()
@@ -271,8 +272,9 @@ func (l *Lease) Close() error {
 //
 // If a [Transaction] has written or found a receipt, the lease is abandoned instead of released.
 //
-// End does nothing after Complete, Release or an earlier End. In an outage, the client keeps
-// retrying in the background until the lease has expired.
+// End does nothing after Complete, Release or an earlier End, with one exception: if Complete's
+// result was refused as too large or invalid, End completes the record without a result. In an
+// outage, the client keeps retrying in the background until the lease has expired.
 func (l *Lease) End(err error) { l.end(err) }
 
 // end returns a [LeaseLostError] if only the ending has found out that the lease was lost.

@@ -46,7 +46,8 @@ func (l *Lock) Keep() { l.lease.Keep() }
 // The lock is released when f returns or panics. In a manual scope, an error or a panic leaves it for
 // an operator. After [Unsure] or [Lock.Keep], its lease expires instead.
 //
-// If the lock is lost, f's context is cancelled. Lock returns f's error, or else a [LeaseLostError].
+// If the lock is lost, f's context is cancelled. Lock then returns f's error, or a [LeaseLostError]
+// if f returned nil.
 func (c *Client) Lock(ctx context.Context, scope, key string, f func(context.Context, *Lock) error, opts ...Option) error {
 	if hooks := c.cluster.Telemetry.Load(); hooks != nil {
 		return c.watchLock(ctx, hooks.Watch(ctx, "lock", scope), scope, key, f, opts)

@@ -36,9 +36,9 @@ type Outcome[T any] struct {
 	Status Status
 	Value  T
 	Err    error
-	// Done means that the item's record is complete, so the item can be acknowledged. It is false
-	// if the action ran but its result is not stored yet: a redelivery then shows whether storing
-	// it succeeded.
+	// Done means that the item's record is complete, so the item can be acknowledged. It can be true
+	// even if Err is set. It is false for [InProgress] and [Failed], and if the action ran but its
+	// result is not stored yet: a redelivery then shows whether storing it succeeded.
 	Done bool
 }
 
@@ -143,9 +143,10 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 }
 
 // OnceTogether calls one action, such as a bulk insert, with all the items whose keys have not
-// completed yet. The action returns one result per item, or nil. Its context is cancelled when any
-// of the leases is lost. If the action fails, all the leases are abandoned, so a retry runs again
-// and sees MayHaveRun. OnceTogether never waits for another holder.
+// completed yet. The action returns one result per item, in order, or nil to store the zero value
+// for each. Its context is cancelled when any of the leases is lost. If the action fails, all the
+// leases are abandoned, so a retry runs again and sees MayHaveRun. After [Unsure], they are left to
+// expire instead. OnceTogether never waits for another holder.
 func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, []Item, []*Lease) ([]T, error), opts ...Option) (Outcomes[T], error) {
 	// Two callers that each hold a part of the items would wait for each other.
 	m := plan[T](c, scope, items, key, append(slices.Clip(opts), WithWait(0)))

@@ -11,8 +11,8 @@ type Result[T any] struct {
 	Value T
 	// Replayed means that the action ran before, and not in this call.
 	Replayed bool
-	// Empty means that the replayed record has no value: its action returned nil, or an operator
-	// completed it. Value is then the zero value.
+	// Empty means that the replayed record has no value: its action returned nil or struct{}, or an
+	// operator completed it. Value is then the zero value.
 	Empty bool
 }
 

@@ -10,8 +10,9 @@ import (
 // forever caps time limits, so that sums with math.MaxInt64 do not overflow.
 const forever = defaults.TTLMax
 
-// An Option configures one call. A call ignores the options that do not apply to it. Durations have
-// a resolution of one millisecond.
+// An Option configures one call. A call ignores most options that do not apply to it, but refuses
+// an unsupported [WithLimit] or [WithAttempt], and [WithWait] in [Client.AcquireAll] or
+// [Client.LeaseAll]. Durations have a resolution of one millisecond.
 type Option func(*options)
 
 type options struct {
@@ -39,11 +40,12 @@ type options struct {
 func WithLease(d time.Duration) Option { return func(o *options) { o.lease = d } }
 
 // WithTTL sets how long the record is stored. The TTL starts at the acquire, and restarts at
-// completion. A later duplicate runs the action again. The default is 24 h.
+// completion. A duplicate that arrives after the TTL runs the action again. The default is 24 h.
 func WithTTL(d time.Duration) Option { return func(o *options) { o.ttl = &d } }
 
-// WithWait lets a call wait up to d (at most 24 h) for another holder, before it fails with
-// [ErrInProgress]. By default [Once] does not wait, and [Client.Lock] waits until its context ends.
+// WithWait lets a call wait up to d for another holder, before it fails with [ErrInProgress].
+// Except for [Client.Lock], d must be at most 24 h. By default [Once] does not wait, and
+// [Client.Lock] waits until its context ends.
 func WithWait(d time.Duration) Option { return func(o *options) { o.wait = d } }
 
 // WithTimeout sets the time limit for this call, including its retries, instead of
@@ -83,8 +85,9 @@ func WithHolder(name string) Option { return func(o *options) { o.holder = name 
 func WithNotAfter(t ClusterTime) Option { return func(o *options) { o.notAfter = t } }
 
 // WithOnError sets whether the lease is released, abandoned or left to expire if the action returns
-// an error. By default it is released, unless an earlier attempt may have run or the scope is
-// manual. [Lease.End] lists the rules.
+// an error. By default it is released, or abandoned if an earlier attempt may have run or the scope
+// is manual. The option does not apply to a cancellation, a timeout, [ErrUnsure], [ErrNotBegun] or
+// [Client.Lock]. [Lease.End] lists the rules.
 func WithOnError(ending Ending) Option { return func(o *options) { o.onError = ending } }
 
 // WithCodec sets the codec that serializes this call's result, instead of [Config.Codec].

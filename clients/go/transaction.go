@@ -40,8 +40,9 @@ var fingerprintForm = regexp.MustCompile(`^[0-9A-Fa-f]{16,128}$`)
 // must not commit or roll back tx.
 //
 // Transact takes [WithStep], [WithIsolation], [WithCodec], and [WithWait], which limits the wait
-// for another holder's open transaction (5 s by default). The transaction is rolled back if body
-// returns an error or panics, or if ctx ends.
+// for another holder's open transaction (5 s by default; MySQL, unlike MariaDB, uses the
+// connection's lock timeout instead). The transaction is rolled back if body returns an error or
+// panics, or if ctx ends.
 //
 // Transact does not complete the record. After [ErrFingerprintMismatch], [ErrInProgress] or a
 // commit whose outcome is unknown, the record cannot be completed, even if the action ignores the

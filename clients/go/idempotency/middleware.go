@@ -48,8 +48,8 @@ type Options struct {
 	// Lease is how long a handler's lease lasts without a heartbeat, and so how long retries wait
 	// after a crash. It does not limit how long a handler may run. The default is 30 s.
 	Lease time.Duration
-	// TTL is how long a response is stored for replay. A later retry runs the handler again. The
-	// default is 24 h.
+	// TTL is how long a response is stored for replay. A retry after that time runs the handler again.
+	// The default is 24 h.
 	TTL time.Duration
 	// Wait is how long a duplicate waits for the first request's response before it gets 409. By
 	// default it does not wait.
@@ -65,11 +65,12 @@ type Options struct {
 	// sent but not stored, and its retries get 409 response_not_kept. The default and the upper
 	// bound is 1 MiB.
 	ResponseLimit int
-	// RunningLimit is the maximum number of concurrent handlers. Further requests get 503. The
-	// default is 1024.
+	// RunningLimit is the maximum number of deduplicated requests in progress, including those that
+	// wait for a lease. Further requests get 503. The default is 1024.
 	RunningLimit int
-	// UnstoredHeaders are the response headers that are not stored or replayed. If nil, the default
-	// is Set-Cookie, because a replay could restore a session that has ended.
+	// UnstoredHeaders are the response headers that are not stored or replayed. If nil, the default is
+	// Set-Cookie, because a replay could restore a session that has ended. Any other value, even an
+	// empty slice, replaces that default.
 	UnstoredHeaders []string
 
 	// Fingerprint returns the data that identifies a request, instead of its method, path, query and
@@ -95,12 +96,12 @@ type Options struct {
 	Header string
 
 	// IgnoreDeadline hides the deadline of outer middleware, such as chi's Timeout, from the handler.
-	// The handler then finishes, and its response is stored. By default it sees the deadline, and a
-	// handler that gives up runs again on a retry.
+	// The handler then finishes, and its response is stored. By default it sees the deadline, except
+	// behind an [http.TimeoutHandler], and a handler that gives up runs again on a retry.
 	IgnoreDeadline bool
-	// DisconnectTimeout is how long a handler may run after its client has disconnected. Its
-	// context is then cancelled, and its response is stored only if it is a complete success with a
-	// Content-Length. By default there is no limit.
+	// DisconnectTimeout is how long a handler may run after its client has disconnected. Its context
+	// is then cancelled, and its response is stored only if it is a complete 2xx: a 204, or one whose
+	// body has reached its Content-Length. By default there is no limit.
 	DisconnectTimeout time.Duration
 
 	// ReturnEarly sends a response before the cluster has stored it, which saves one round trip. A
@@ -108,8 +109,8 @@ type Options struct {
 	ReturnEarly bool
 
 	// AllowAnonymous lets a request whose principal (user ID) is "" go to the handler without
-	// deduplication. The first such request that has a key is logged. By default such a request is
-	// refused.
+	// deduplication. The first such request that has a key is logged. By default a request without a
+	// principal gets 403, or 400 if it has no key.
 	AllowAnonymous bool
 	// Exclude lists the paths that are never deduplicated, such as "/login" or "/auth/*". They go
 	// to the handler before the principal or the body is read. A pattern matches the whole path as
@@ -257,9 +258,11 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { m.Serve(w, r, serve) })
 }
 
-// Serve handles one request, for an adapter to a framework whose handlers return errors. It replays a
-// stored response, refuses the request, or calls next. If next returns an error, nothing is stored, and
-// the lease ends as [tenure.Lease.End] says. The caller can then render the error, through either writer.
+// Serve handles one request, for an adapter to a framework whose handlers return errors. It replays
+// a stored response, refuses the request, or calls next. If next returns an error, nothing is
+// stored, and the lease ends as [tenure.Lease.End] says, unless next has already written a complete
+// 2xx (a 204, or all of its Content-Length). Serve neither returns nor renders the error. The
+// caller can render it afterwards, through w or the writer that next got.
 func (m *Middleware) Serve(w http.ResponseWriter, r *http.Request, next func(http.ResponseWriter, *http.Request) error) {
 	if !m.Covers(r) {
 		next(w, r)

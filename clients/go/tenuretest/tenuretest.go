@@ -42,7 +42,7 @@ type options struct {
 }
 
 // Nodes sets the number of nodes. The default is 1. Crashing, isolating or pausing the leader needs
-// 3.
+// at least 3.
 func Nodes(n int) Option { return func(o *options) { o.nodes = n } }
 
 // ManualClock freezes the cluster's clock, so that only [Cluster.Advance] moves it.
@@ -51,8 +51,9 @@ func ManualClock() Option { return func(o *options) { o.manualClock = true } }
 // Binary sets the path of the tenure executable. The default is TENURE_BIN, or tenure on the PATH.
 func Binary(path string) Option { return func(o *options) { o.binary = path } }
 
-// Running uses the `tenure dev --test` at these HTTP addresses instead of starting one. That cluster
-// keeps running after the test, with its records, clock and faults. RPCEndpoints stays empty.
+// Running uses the `tenure dev --test` at these HTTP addresses instead of starting one. That
+// cluster keeps running after the test, with its records, clock and faults. [Nodes] and [Binary]
+// are ignored, and RPCEndpoints stays empty.
 func Running(endpoints ...string) Option {
 	return func(o *options) { o.running = strings.Join(endpoints, ",") }
 }
@@ -169,7 +170,8 @@ const Always = 1_000_000_000
 // On selects the requests into which a fault is injected. The zero value selects only the next
 // request.
 type On struct {
-	// Op limits the fault to one operation, such as "acquire", "extend" or "complete".
+	// Op limits the fault to one operation, such as "acquire", "extend" or "complete". If it is empty,
+	// every operation matches.
 	Op     string `json:"op,omitempty"`
 	Scope  string `json:"scope,omitempty"`
 	Key    string `json:"key,omitempty"`
