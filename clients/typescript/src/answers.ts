@@ -71,7 +71,10 @@ export interface Acquired {
   readonly at: At;
 }
 
-/** The response to an acquire whose action has already run. It contains the stored result. */
+/**
+ * The response to an acquire of a record that an earlier call has completed. `payload` is the
+ * stored result, or null if there is none.
+ */
 export interface Replay {
   readonly outcome: "replay";
   readonly token: number;
@@ -134,7 +137,8 @@ export interface Extended {
 }
 
 /**
- * The response to a purge, which deletes expired records. `more` is true if expired records remain.
+ * The response to a purge, which deletes records whose TTL has ended. `more` is true if such
+ * records remain.
  */
 export interface Purged {
   readonly outcome: "purged";

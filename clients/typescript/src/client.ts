@@ -167,7 +167,8 @@ export class Client implements AsyncDisposable {
   /**
    * Calls `fn` once with all the items whose keys have not completed yet, such as for a bulk
    * insert. `fn` returns one result per item, in order, or nothing. If it throws, all its leases
-   * are abandoned, so a retry runs again and sees `mayHaveRun`.
+   * are abandoned, so a retry runs again and sees `mayHaveRun`. After an `Unsure`, they are left to
+   * expire instead. The error is reported in the items' outcomes, and is not rethrown.
    */
   async onceTogether<Item, T = undefined>(
     scope: string,
@@ -204,9 +205,10 @@ export class Client implements AsyncDisposable {
 
   /**
    * Acquires a lease, and keeps it alive with heartbeats while `fn` runs. If `fn` returns without
-   * calling `lease.complete`, the record is deleted, so the next caller runs again. If `fn` throws,
-   * the lease ends as {@link Lease.end} describes. A lost lease is only logged: for mutual
-   * exclusion, use {@link lock}.
+   * calling `lease.complete`, the record is deleted, so the next caller runs again. After
+   * `lease.keep()`, a receipt or a lost lease, the record remains and the next holder sees
+   * `mayHaveRun`. If `fn` throws, the lease ends as {@link Lease.end} describes. A lost lease is
+   * only logged: for mutual exclusion, use {@link lock}.
    */
   async withLease<T>(
     scope: string,
@@ -225,8 +227,8 @@ export class Client implements AsyncDisposable {
    * With `limit`, it is a semaphore. It is not reentrant.
    *
    * The lock is freed when `fn` returns or throws, except that in a manual scope an error leaves it
-   * for an operator. If the lock is lost while `fn` runs, `lock.signal` is aborted, and this throws
-   * {@link LeaseLost} when `fn` returns.
+   * for an operator. After `lock.keep()` or an `Unsure`, it is left to expire. If the lock is lost
+   * while `fn` runs, `lock.signal` is aborted, and this throws {@link LeaseLost} when `fn` returns.
    */
   async lock<T>(
     scope: string,
@@ -273,9 +275,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Stores an action's result, and ends the lease that `token` holds. When this resolves, a
-   * majority of the nodes has the result on disk. Throws {@link LeaseLost} if `token` no longer
-   * holds the record.
+   * Stores an action's result, and ends the lease that `token` holds. A null `payload` completes
+   * the record without a result. When this resolves, a majority of the nodes has the result on
+   * disk. Throws {@link LeaseLost} if `token` no longer holds the record.
    */
   async complete(
     scope: string,
@@ -368,7 +370,7 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Deletes up to `limit` expired records: 1000 by default. The cluster also does this
+   * Deletes up to `limit` records whose TTL has ended: 1000 by default. The cluster also does this
    * automatically.
    */
   async purge(limit?: number, options: CallOptions = {}): Promise<Purged> {

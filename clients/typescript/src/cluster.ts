@@ -40,11 +40,12 @@ const TURNS_PART = 4;
  *
  * - "ran": an action has run, and its result is recorded.
  * - "replayed": a call got the result of an earlier run.
- * - "took_over": a caller took over from a holder whose lease had expired.
+ * - "took_over": a caller took over from a holder whose lease had expired or was abandoned.
  * - "lost": a holder has lost its lease before it stored a result. This is reported when its
  *   lease ends.
- * - "waited": a call that was allowed to wait for another holder got its response after `ms`.
- *   Without another holder, that is one round trip.
+ * - "waited": a call that was allowed to wait for another holder finished its acquire after `ms`,
+ *   with or without success. Without another holder, that is one round trip. For the other events,
+ *   `ms` is 0.
  */
 export interface Event {
   readonly what: "ran" | "replayed" | "took_over" | "lost" | "waited";

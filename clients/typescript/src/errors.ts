@@ -9,7 +9,7 @@
 
 import type { Payload, Replay } from "./answers.js";
 
-/** The base class of all errors of this package. */
+/** The base class of this package's error classes, except `Unsure`, which your action throws. */
 export class TenureError extends Error {
   override readonly name: string = "TenureError";
   /** Whether the write may have committed, or may still commit. */
@@ -118,7 +118,8 @@ export class TooLate extends TenureError {
  * From the cluster, `reason` is "absent" (the record was deleted), "stolen" (another caller took
  * over) or "completed". A {@link Lease} also reports "expired" if no heartbeat succeeded in time,
  * "max_hold" after `maxHoldMs`, and "completed", "released" or "abandoned" once the holder itself
- * ends the lease. `currentToken` is the token that took over or completed the record.
+ * ends the lease. `currentToken` is the token that took over or completed the record, or null if
+ * none is known.
  */
 export class LeaseLost extends TenureError {
   override readonly name = "LeaseLost";
@@ -161,14 +162,17 @@ export class OutcomeUnknown extends TenureError {
     this.attempt = more.attempt;
   }
 
-  /** Returns this error with the `attempt` that a caller can resend to resume its acquire. */
+  /**
+   * Returns a copy of this error with the `attempt` that a caller can resend to resume its acquire.
+   */
   of(attempt: string): OutcomeUnknown {
     return new OutcomeUnknown(this.detail, { seen: this.seen, attempt });
   }
 }
 
 /**
- * Another attempt still holds the record after the wait. The action did not run here.
+ * Another attempt still holds the record after the wait. The action did not run here. A receipt
+ * transaction also throws this error if another open transaction has locked its receipt.
  *
  * `expired` says that its lease has ended in a manual scope. No retry helps until an operator acts.
  */
@@ -190,7 +194,10 @@ export class AlreadyInProgress extends TenureError {
   }
 }
 
-/** No lease was granted, because the action has already run. `replay` has the stored result. */
+/**
+ * No lease was granted, because an earlier call has completed the record. `replay` has the stored
+ * result, if there is one.
+ */
 export class AlreadyComplete extends TenureError {
   override readonly name = "AlreadyComplete";
 
@@ -221,8 +228,8 @@ export class Unsure extends Error {
  * The action ran and returned `value`, but the cluster has not confirmed that the result is stored.
  *
  * `cause` is the reason. If it is {@link OutcomeUnknown}, the result may already be stored. Unless
- * the lease is lost, the client keeps the lease alive and retries for `recordWithinMs`, and
- * `client.close()` waits for that.
+ * the lease is lost, or the result is too large or not serializable, the client keeps the lease
+ * alive and retries for `recordWithinMs`, and `client.close()` waits for that.
  */
 export class NotRecorded extends TenureError {
   override readonly name: string = "NotRecorded";
@@ -243,7 +250,7 @@ export class NotRecorded extends TenureError {
  * The action ran, but its result exceeds the size limit. For one more lease duration, you can store
  * a smaller result with `client.complete` and `token`. The option `shrink` of `once` does that for
  * you. After that time, or when the client is closed, the record is completed without a result, and
- * duplicates get {@link NoResult}.
+ * duplicates get {@link NoResult}. `onceMany` and `onceTogether` complete it that way immediately.
  */
 export class ResultTooLarge extends NotRecorded {
   override readonly name = "ResultTooLarge";

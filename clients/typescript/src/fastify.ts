@@ -61,15 +61,18 @@ const OF_THE_BODY =
 
 /**
  * Returns the request's lease, with its fencing token and `mayHaveRun`, or undefined if the request
- * is not deduplicated.
+ * is not deduplicated. In a request that runs without the cluster under the option `fallback`,
+ * reading the token throws `Unavailable`.
  */
 export function leaseOf(request: FastifyRequest): Lease | undefined {
   return runningOf(request)?.lease;
 }
 
 /**
- * Reports a failure that the response does not show, such as a stream that ends early. Call it before
- * the response ends. The response is not stored, and a retry runs with `mayHaveRun`.
+ * Reports a failure that the response does not show, such as a stream that ends early. Call it
+ * before the response ends. The response is not stored, and a retry runs with `mayHaveRun`. A
+ * status below 400 is replaced with 500, or the response is cut off if sending has begun. It does
+ * nothing if the request is not deduplicated.
  */
 export function failResponse(request: FastifyRequest, error?: unknown): void {
   runningOf(request)?.reportFailure(error);

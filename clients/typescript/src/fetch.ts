@@ -26,8 +26,9 @@ export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 export interface FetchOptions<R = unknown> extends IdempotencyOptions<R> {
   /**
    * Set this if the wrapped function is a whole application with a router. A 307 or 308 then counts
-   * as the router's redirect, and the record is deleted. By default the redirect counts as the
-   * handler's, which may have had a side effect, so the redirected request sees `mayHaveRun`.
+   * as the router's redirect, and the record is deleted, unless an earlier attempt may have run. By
+   * default the redirect counts as the handler's, which may have had a side effect, so the
+   * redirected request sees `mayHaveRun`.
    */
   readonly hasRouter?: boolean;
 }
@@ -57,15 +58,18 @@ export interface FetchIdempotency<R extends Request> {
 
 /**
  * Returns the request's lease, with its fencing token and `mayHaveRun`, or undefined if the request
- * is not deduplicated.
+ * is not deduplicated. In a request that runs without the cluster under the option `fallback`,
+ * reading the token throws `Unavailable`.
  */
 export function leaseOf(request: Request): Lease | undefined {
   return runningOf(request)?.lease;
 }
 
 /**
- * Reports a failure that the response does not show, such as a stream that ends early. Call it before
- * the response ends. The response is not stored, and a retry runs with `mayHaveRun`.
+ * Reports a failure that the response does not show, such as a stream that ends early. Call it
+ * before the response ends. The response is not stored, and a retry runs with `mayHaveRun`. A
+ * status below 400 is replaced with 500, or the response is cut off if sending has begun. It does
+ * nothing if the request is not deduplicated.
  */
 export function failResponse(request: Request, error?: unknown): void {
   runningOf(request)?.reportFailure(error);

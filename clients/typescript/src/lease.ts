@@ -144,7 +144,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * A signal that aborts with a {@link LeaseLost} when the lease is lost, before another caller can
-   * acquire it. Pass it to `fetch` and other cancellable work.
+   * acquire it. It also aborts when you complete or release the lease. Pass it to `fetch` and other
+   * cancellable work.
    *
    * A signal cannot abort while the event loop is blocked or the machine is suspended, but the next
    * read of `lease.lost` returns an aborted signal. If a complete was refused and the lease is
@@ -155,8 +156,8 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Throws {@link LeaseLost} if the lease is lost. It reads the clock, so it also works in code
-   * that blocks the event loop.
+   * Throws {@link LeaseLost} if the lease is lost, or you have completed or released it. It reads
+   * the clock, so it also works in code that blocks the event loop.
    */
   check(): void {
     if (this.#grant.hidesLoss === true) {
@@ -400,17 +401,21 @@ export class Lease implements AsyncDisposable {
    * Ends a lease that was neither completed nor released, because its action failed. `error` is the
    * action's error, if you have it.
    *
-   * The record is deleted, so that a retry runs as a first attempt. If this or an earlier attempt
-   * may have had a side effect, or the scope is manual, the lease is abandoned instead, and the
-   * next holder sees `mayHaveRun`. After an {@link Unsure}, a {@link keep} or a lost lease, the
-   * lease is left to expire. This method never throws: the client retries until the lease has
-   * expired.
+   * The record is deleted, so that a retry runs as a first attempt. If an earlier attempt may have
+   * run, or the scope is manual, the lease is abandoned instead, and the next holder sees
+   * `mayHaveRun`. The option `onError` overrides these two rules. An abort or a timeout abandons
+   * the lease, and a lease with a receipt is never released. After an {@link Unsure}, a
+   * {@link keep} or a lost lease, the lease is left to expire. This method never throws: the client
+   * retries until the lease has expired.
    */
   end(error?: unknown): Promise<void> {
     return this.endAfter(causeOf(error, this.#grant.signal));
   }
 
-  /** Ends the lease without a result. `cause` decides whether it is released, abandoned or left to expire. */
+  /**
+   * Ends the lease without a result. `cause` decides whether it is released, abandoned or left to
+   * expire. It does nothing if the lease has already ended.
+   */
   async endAfter(cause: Cause): Promise<void> {
     if (this.#hasEnded) {
       return;

@@ -60,8 +60,8 @@ export interface ManyOptions<Item, T> extends Omit<
  *
  * - "ran": this call ran the action. If `error` is set, its `value` is not stored, or not yet.
  * - "replayed": an earlier call ran the action. If `error` is set, its result is not available.
- * - "in_progress": another caller holds the lease. `error` is an `OutcomeUnknown` if an earlier
- *   try of the acquire got no response.
+ * - "in_progress": another caller holds the lease, or has locked the item's receipt. `error` is an
+ *   `OutcomeUnknown` if an earlier try of the acquire got no response.
  * - "failed": the action threw an error, or never started.
  */
 export type ItemOutcome<T> =

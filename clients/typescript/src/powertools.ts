@@ -53,8 +53,8 @@ export interface TenurePersistenceOptions {
   readonly scope?: string;
   /**
    * The lease of an invocation whose remaining time is unknown, because no Lambda context was
-   * registered. By default such a lease lasts as long as its record, as in Powertools' other
-   * stores, so no other invocation can take over after a crash.
+   * registered. By default such a lease lasts as long as its record's TTL (at most 24 h), so after
+   * a crash no other invocation can take over until then.
    */
   readonly leaseMs?: number;
   /** The codec that serializes responses. The default is JSON. */
@@ -84,8 +84,9 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
   }
 
   /**
-   * The lease of the function that runs under `makeIdempotent`: its token, `mayHaveRun` and `keep()`.
-   * Read it at the start of the function, before that calls another idempotent one.
+   * The lease of the function that runs under `makeIdempotent`: its token, `mayHaveRun` and
+   * `keep()`. Read it at the start of the function, before that calls another idempotent one.
+   * Outside such a function, it is undefined.
    */
   get lease(): Lease | undefined {
     return this.#invocations.running()?.state.lease;

@@ -26,7 +26,7 @@ const SWEEP_BATCH = 1000;
 export interface SweepOptions {
   /**
    * The minimum age of the receipts (the rows that record committed transactions) to delete. A key
-   * runs again once its receipt is deleted and its record has expired.
+   * runs again once its receipt is deleted and its record's TTL has ended.
    */
   readonly olderThanMs: number;
   /** The maximum number of receipts that one transaction deletes. The default is 1000. */

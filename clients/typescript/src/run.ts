@@ -33,7 +33,7 @@ export interface AcquireOptions extends CallOptions {
   readonly leaseMs?: number | undefined;
   /**
    * How long the record is stored: 24 h by default. The TTL starts at the acquire, and restarts at
-   * completion. A later duplicate runs again.
+   * completion. A duplicate that arrives after the TTL runs again.
    */
   readonly ttlMs?: number | undefined;
   /**
@@ -59,8 +59,9 @@ export interface AcquireOptions extends CallOptions {
 export interface LeaseOptions extends AcquireOptions {
   /**
    * How the lease ends if the action throws. By default it is released, so that a retry runs as a
-   * first attempt. If an attempt may have had a side effect, or the scope is manual, the default is
-   * to abandon it, and the next holder sees `mayHaveRun`.
+   * first attempt. If an earlier attempt may have run, or the scope is manual, the default is to
+   * abandon it, and the next holder sees `mayHaveRun`. This option does not apply after an abort, a
+   * timeout, an `Unsure`, `lease.keep()` or a lost lease.
    */
   readonly onError?: Ending | undefined;
 }
@@ -85,12 +86,13 @@ export interface OnceOptions<T> extends LeaseOptions {
    * stored only after the request's transaction commits: use it if the action writes through that
    * transaction. With `false`, the result is stored immediately: use it for an external effect,
    * such as an email. If a callback has lost the request's async context, pass the value of
-   * `transactionOf` instead of `true`.
+   * `transactionOf` instead of `true`. By default the result is stored immediately, with one
+   * warning per client, unless the action has its own receipt.
    */
   readonly join?: boolean | object | undefined;
   /**
    * Called if the result exceeds the size limit (1 MiB). It returns a smaller value, which is
-   * stored for duplicates instead.
+   * stored for duplicates instead. The first caller still gets the original value.
    */
   readonly shrink?: ((value: T) => unknown) | undefined;
   /**

@@ -53,7 +53,7 @@ export interface ClientOptions {
   readonly lockConnections?: number;
   /**
    * Whether a worker thread sends heartbeats while the event loop is blocked. The default is true
-   * on Node.js, unless you set `fetch`.
+   * on Node.js, unless you set `fetch`. Other runtimes ignore this option.
    */
   readonly heartbeatThread?: boolean;
   /**
@@ -74,8 +74,9 @@ export interface ClientOptions {
   /** The codec that serializes the results of `once`. The default is {@link json}. */
   readonly codec?: Codec;
   /**
-   * A callback for metrics. It gets each {@link Event} of `once` and `lease`, such as a run, a
-   * replay or a takeover.
+   * A callback for metrics. It gets each {@link Event} of the calls that manage a lease (`once`,
+   * `onceMany`, `lease`, `lock` and the middleware, for example), such as a run, a replay or a
+   * takeover.
    */
   readonly observer?: (event: Event) => void;
   /**
@@ -98,12 +99,13 @@ export interface ClientOptions {
   readonly ca?: string;
   /**
    * The secret that authenticates the client, in the form `tnr_ID_SECRET`. The default is the
-   * environment variable TENURE_CREDENTIAL.
+   * environment variable TENURE_CREDENTIAL, unless you set `credentialFile`.
    */
   readonly credential?: string;
   /**
    * The path of a file that contains the credential. The file is read again when it changes. The
-   * default is the environment variable TENURE_CREDENTIAL_FILE.
+   * default is the environment variable TENURE_CREDENTIAL_FILE. It is ignored if `credential` is
+   * set.
    */
   readonly credentialFile?: string;
   /**

@@ -208,7 +208,10 @@ export class TestCluster implements AsyncDisposable {
     return ((await this.call("POST", "faults", body)) as { id: number }).id;
   }
 
-  /** Returns the number of requests into which the fault with this ID was injected. */
+  /**
+   * Returns the number of requests into which the fault with this ID was injected, or 0 after
+   * `clearFaults`.
+   */
   async fired(id: number): Promise<number> {
     const { faults } = (await this.call("GET", "faults")) as {
       faults: { id: number; fired: number }[];

@@ -56,8 +56,8 @@ export interface IdempotencyOptions<R = unknown> {
   readonly optional?: boolean;
   /**
    * Lets a request without a principal (an authenticated user) go to the handler without
-   * deduplication. The first such request that has a key is logged. By default such a request is
-   * refused.
+   * deduplication. The first such request that has a key is logged. By default a request without a
+   * principal gets 403, or 400 if it has no key.
    */
   readonly allowAnonymous?: boolean;
   /**
@@ -76,7 +76,8 @@ export interface IdempotencyOptions<R = unknown> {
    * Decides by its status whether a response is stored and replayed. By default every response is,
    * except those that ask the client to retry: 307, 308, 401, 407, 408, 419, 421, 425, 429, 499,
    * 5xx, a 4xx with `Retry-After`, and Tenure's own retryable errors. A response that is not stored
-   * is sent unchanged, and a retry runs the handler again.
+   * is sent unchanged, and a retry runs the handler again. With `receipt`, declining a success
+   * rolls its writes back and responds with 500.
    *
    * Store every status that can follow a side effect that must not be repeated.
    */
@@ -102,9 +103,9 @@ export interface IdempotencyOptions<R = unknown> {
    */
   readonly refusal?: (problem: Problem) => { type: string; body: string | Uint8Array };
   /**
-   * A database adapter or a `pg.Pool` that turns on whole-request receipts. Each handler then runs
-   * in a transaction, which `transactionOf` returns, and its response is committed together with
-   * its writes. A status of 400 or above rolls the writes back.
+   * A database adapter or a `pg.Pool` that turns on whole-request receipts. The handler of each
+   * deduplicated request then runs in a transaction, which `transactionOf` returns, and its
+   * response is committed together with its writes. A status of 400 or above rolls the writes back.
    */
   readonly receipt?: Db;
   /**
@@ -118,8 +119,8 @@ export interface IdempotencyOptions<R = unknown> {
    */
   readonly isolation?: Isolation;
   /**
-   * Maximum number of open request transactions on the pool. By default one less than the pool's
-   * size, and no limit if the adapter does not know that size.
+   * With `receipt`: the maximum number of open request transactions on the pool. By default one
+   * less than the pool's size, and no limit if the adapter does not know that size.
    */
   readonly transactionLimit?: number;
   /**
@@ -173,11 +174,13 @@ export interface IdempotencyOptions<R = unknown> {
   /**
    * The maximum body size of a stored response, in bytes. The default and the upper bound is 1 MiB.
    * A larger response is sent but not stored, and its retries get 409 without running the handler.
+   * With `receipt`, a larger success is instead rolled back and replaced with 500.
    */
   readonly responseLimit?: number;
   /**
    * The response headers that are not stored or replayed, in addition to hop-by-hop and per-message
    * headers. The default is `Set-Cookie`, because a replay could restore a session that has ended.
+   * Your list replaces that default.
    */
   readonly unstoredHeaders?: readonly string[];
   /**
@@ -187,8 +190,8 @@ export interface IdempotencyOptions<R = unknown> {
    */
   readonly hideDisconnectMs?: number;
   /**
-   * The maximum number of concurrent handlers, including those whose clients have disconnected:
-   * 1024 by default. Further requests get 503.
+   * The maximum number of deduplicated requests in progress, including those that wait for a lease
+   * and those whose clients have disconnected: 1024 by default. Further requests get 503.
    */
   readonly runningLimit?: number;
   /** The logger for the middleware's warnings. The default is `console`. */

@@ -30,8 +30,8 @@ export interface ReceiptAdapter<Tx = unknown> {
   query(tx: Tx, sql: string, values: (string | null)[], parts: string[]): PromiseLike<unknown>;
   /**
    * Calls `fn` once, in a new transaction at the given isolation level. Commits if `fn` resolves,
-   * and otherwise rolls back. Without this method, the client sets the level with a statement on
-   * PostgreSQL, and cannot set it on MySQL.
+   * and otherwise rolls back. This method is optional for both dialects. Without it, the client
+   * sets the level with a statement on PostgreSQL, and cannot set it on MySQL.
    */
   transactionAt?(isolation: Isolation, fn: (tx: Tx) => Promise<void>): PromiseLike<unknown>;
   /**
@@ -68,7 +68,7 @@ export interface QueryGuard {
   check(): void;
   /**
    * Checks that the transaction has at least this isolation level. If it is lower, rejects when the
-   * option `isolation` was set, and otherwise logs a warning.
+   * option `isolation` was set or the transaction has no lease, and otherwise logs a warning.
    */
   requireIsolation(level: string): Promise<void>;
   /**
@@ -87,8 +87,8 @@ export interface PoolInfo {
   /** The maximum number of connections, if it is known. */
   readonly size?: number | undefined;
   /**
-   * The library's time limit for a transaction, after which it ends the transaction and frees the
-   * connection.
+   * The library's time limit for a transaction in milliseconds, after which it ends the transaction
+   * and frees the connection.
    */
   readonly timeoutMs?: number | undefined;
 }

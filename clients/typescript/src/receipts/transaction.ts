@@ -21,12 +21,13 @@ export interface TransactionOptions {
   readonly step?: string | undefined;
   /**
    * How long to wait for another holder's open transaction on the same receipt: 5 s by default. It
-   * does not limit the statements of your callback.
+   * does not limit the statements of your callback. MySQL, unlike MariaDB, uses the connection's
+   * lock timeout instead.
    */
   readonly waitMs?: number | undefined;
   /**
    * The codec that serializes the result into the receipt. The default is the codec of the call
-   * that acquired the lease.
+   * that acquired the lease, or `json` if there is no lease.
    */
   readonly codec?: Codec | undefined;
   /**
