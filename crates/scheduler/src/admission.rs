@@ -146,7 +146,10 @@ impl<R> Admission<R> {
         let by_priority = || Some((highest.class, highest.queue.next_turn(|_| true)?));
         let ((class, turn), sent) = (guaranteed.or_else(by_priority)?, self.sent);
         let class = self.class(class);
-        let (weight, queued) = class.queue.pop(turn, room, |it| it.deadline < committed)?;
+        let overtakes = |newest: &Queued<R>, oldest: &Queued<R>| {
+            oldest.deadline < committed && committed <= newest.deadline
+        };
+        let (weight, queued) = class.queue.pop(turn, room, overtakes)?;
         // A class neither saves up the credit of more than one entry, nor owes for more than one proposal.
         let paid = class.paid_until.clamp(sent.saturating_sub(ENTRY_BYTES), sent);
         class.paid_until = paid + weight * PARTS;
@@ -156,7 +159,7 @@ impl<R> Admission<R> {
 
     /// Removes overdue proposals whose callers have left, because no memory budget covers them any more.
     /// Also removes an overdue acquire if a whole `window` of other work was sent meanwhile, so neither a
-    /// short burst nor a slow commit is overload.
+    /// short burst nor a slow commit is overload, or if its tenant's ends of leases are overdue, too.
     pub(crate) fn shed(
         &mut self,
         window: usize,
@@ -166,6 +169,14 @@ impl<R> Admission<R> {
         let mut shed = Vec::new();
         if now >= self.next_sweep {
             self.next_sweep = now + self.max_delay / SWEEPS;
+            // They would all enter the log in the pause between those ends' timeouts and their resends.
+            let [.., ends, acquires] = &mut self.classes;
+            let is_behind = |it: &Queued<R>| {
+                let tenant = Tenant::of(it.proposal.credential, &it.proposal.commands);
+                ends.queue.oldest(tenant).is_some_and(|end| end.overdue_at <= now)
+            };
+            let must_go = |it: &Queued<R>| it.overdue_at <= now && is_behind(it);
+            acquires.queue.remove_oldest(must_go, |queued| shed.push(queued.proposal));
             for ClassQueue { class, queue, .. } in &mut self.classes {
                 let must_go = |it: &Queued<R>| {
                     let is_excess =

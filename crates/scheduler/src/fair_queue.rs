@@ -52,17 +52,19 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
         self.turns.iter().find(|(_, key)| may_go(**key)).map(|(turn, _)| *turn)
     }
 
-    /// Takes the item of this turn, if it weighs no more than `room`.
+    /// Takes the item of this turn, if it weighs no more than `room`. That is the key's oldest item,
+    /// unless its newest `overtakes` that one.
     pub(crate) fn pop(
         &mut self,
         turn: Turn,
         room: usize,
-        is_late: impl Fn(&T) -> bool,
+        overtakes: impl Fn(&T, &T) -> bool,
     ) -> Option<(usize, T)> {
         let key = *self.turns.get(&turn)?;
         let queue = self.queues.get_mut(&key)?;
         let fits = |(weight, _): &mut (usize, T)| *weight <= room;
-        let (weight, item) = match is_late(&queue.front()?.1) {
+        let is_newest = overtakes(&queue.back()?.1, &queue.front()?.1);
+        let (weight, item) = match is_newest {
             true => queue.pop_back_if(fits)?,
             false => queue.pop_front_if(fits)?,
         };
@@ -70,6 +72,8 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
         self.now = self.now.max(turn.0);
         self.weight -= weight;
         match queue.front() {
+            // The turn was priced by the oldest item, which is still there.
+            Some(_) if is_newest => self.schedule(key, weight),
             Some(&(next, _)) => self.schedule(key, next),
             None => drop(self.queues.remove(&key)),
         }

@@ -57,7 +57,8 @@ impl<T> Forwards<T> {
         }
         loop {
             let turn = self.queue.next_turn(|_| true)?;
-            let (_, (_, request)) = self.queue.pop(turn, usize::MAX, |(late, _)| *late <= now)?;
+            let (_, (_, request)) =
+                self.queue.pop(turn, usize::MAX, |_, (late, _)| *late <= now)?;
             if is_waiting(&request) {
                 return Some(request);
             }

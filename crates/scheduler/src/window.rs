@@ -156,6 +156,10 @@ impl Window {
         if bytes <= FEW_BYTES {
             // One stall must not set the base for a whole burst.
             self.base_delay = delay.min(target);
+            // Otherwise a window at its minimum would never have enough in flight to measure the links.
+            if delay <= target {
+                self.max_bytes = self.max_bytes.max(within_target.min(2 * FEW_BYTES));
+            }
             return;
         }
         self.measured_until = now + MEASURED_FOR;

@@ -174,7 +174,7 @@ fn a_proposal_that_would_commit_too_late_yields_to_newer_ones_but_is_not_shed() 
     for (command, left_ms, expected) in [
         (extend("a"), [999, 1000, 1000], [4, 3, 2]),
         (extend("a"), [1000, 1000, 1000], [2, 3, 4]),
-        (extend("a"), [100, 200, 300], [4, 3, 2]),
+        (extend("a"), [100, 200, 300], [2, 3, 4]),
         (complete("a", 1, 0), [999, 1000, 1000], [4, 3, 2]),
     ] {
         let mut leader = Leader::new();
@@ -195,4 +195,18 @@ fn a_large_complete_keeps_its_turn_after_its_deadline_because_its_resend_takes_i
     leader.left.1.insert(1, leader.now - ms(1));
     (1..=2).for_each(|token| _ = leader.submit(vec![complete("a", token, 5000)]));
     assert_eq!(leader.send().unwrap(), [1, 2]);
+}
+
+#[test]
+fn an_overdue_acquire_is_shed_if_the_completes_of_its_tenant_are_overdue_too() {
+    for (waited, shed) in [(999, vec![]), (1000, vec![(2, Rejection::Overloaded)])] {
+        let mut leader = Leader::new();
+        leader.submit(vec![complete("h", 1, 100_000)]);
+        leader.now += ms(500);
+        leader.submit(vec![acquire("h")]);
+        leader.submit(vec![acquire("l")]);
+        leader.now += ms(waited);
+        leader.drain();
+        assert_eq!(leader.rejected, shed);
+    }
 }

@@ -188,3 +188,21 @@ fn a_cautious_burst_begins_small_and_soon_fills_a_fast_link() {
     });
     assert!(first == 4 && second > 200, "{first}, and then {second}");
 }
+
+#[test]
+fn the_window_grows_again_after_one_stall_although_it_is_never_empty() {
+    let mut leader = Leader::new();
+    (1..=20).for_each(|token| _ = leader.submit(vec![complete("a", token, 1000)]));
+    leader.send().unwrap();
+    (21..=5000).for_each(|token| _ = leader.submit(vec![complete("a", token, 1000)]));
+    leader.now += ms(1000);
+    leader.commit();
+    let mut largest = 0;
+    for _ in 0..20 {
+        let entries = std::iter::from_fn(|| leader.flush());
+        largest = entries.map(|requests| requests.len()).fold(largest, usize::max);
+        leader.now += ms(10);
+        leader.commit();
+    }
+    assert_eq!(largest, 256);
+}

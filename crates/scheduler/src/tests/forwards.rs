@@ -25,3 +25,14 @@ fn a_request_that_has_used_a_third_of_its_time_yields_and_one_without_a_caller_i
         assert_eq!(drain(&mut forwards, ms(now)), expected);
     }
 }
+
+#[test]
+fn a_tenant_pays_for_its_newest_requests_while_its_oldest_is_late() {
+    let mut forwards = Forwards::default();
+    forwards.push('a', None, &[complete("a", 1, 10)], ms(3000), ms(0));
+    for token in 2..=4 {
+        forwards.push('A', None, &[complete("a", token, 100_000)], ms(3000), ms(1000));
+        forwards.push('B', None, &[complete("b", token, 90_000)], ms(3000), ms(1000));
+    }
+    assert_eq!(drain(&mut forwards, ms(1000)), "ABABABa");
+}

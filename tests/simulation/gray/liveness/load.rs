@@ -39,7 +39,7 @@ pub(super) enum Work {
 /// A client of one node. It reconnects, but never retries.
 pub(super) struct Caller {
     ports: Arc<Memory>,
-    node: u64,
+    pub(super) node: u64,
     scope: &'static str,
     connection: Mutex<Option<Arc<Connection>>>,
     keys: AtomicU64,

@@ -13,7 +13,6 @@ use futures_util::future::join_all;
 use rand::{random_bool, random_range};
 use tenure_network::Profile;
 use tenure_state_machine::Command;
-use tenure_transport::Memory;
 use tokio::time::{Instant, sleep};
 
 use super::faults::{Fault, Stage, Target};
@@ -31,8 +30,8 @@ const ADAPT: Duration = ms(5000);
 const MEASURED: Duration = ms(6000);
 /// The offered load, as a multiple of the closed loop's goodput.
 const OVERLOAD: f64 = 2.0;
-/// Calls of the other tenant at each node: half are acquires, and half are heartbeats.
-const NEIGHBOR_CALLS: u32 = 40;
+/// Actions of the other tenant at each node. They fit into the tenth that acquires are guaranteed.
+const NEIGHBOR_ACTIONS: u32 = 6;
 /// A change of the leader may fail the requests that are this close to it.
 const FAILOVER: Duration = ms(3500);
 /// Approximate bytes of a batch.
@@ -115,14 +114,39 @@ impl Case {
         stage.wait(ADAPT - APART);
         outlast_failover(&mut stage);
 
-        let (ports, origin) = (&stage.run.network.ports, stage.run.clients.origin);
-        let neighbors = stage.run.hosts.keys().map(|id| neighbor(Arc::clone(ports), *id, origin));
-        let neighbors = stage.run.clients.runtime.spawn(join_all(neighbors));
-        let Measured { jobs, unknown } = measure(&mut stage, &load);
+        // A backlog from before may take a while to drain, but a collapse lasts.
+        let (mut jobs, mut failures) = self.judge(&mut stage, &load, capacity, "first");
+        if !failures.is_empty() {
+            (jobs, failures) = self.judge(&mut stage, &load, capacity, "second");
+        }
+        wrong.append(&mut failures);
+        let percent = (jobs * 100 / capacity.max(1)).min(100) / 10 * 10;
+        let seen = serde_json::json!({
+            "overloads": 1,
+            format!("overloads with {percent:3} % of the goodput or more"): 1,
+        });
+        stage.run.report(seed, &format!("{self:?}"), &wrong, seen, BTreeMap::new())
+    }
+
+    /// Measures the overloaded cluster beside another tenant. Returns its jobs, and what is wrong.
+    fn judge(
+        &self,
+        stage: &mut Stage,
+        load: &Load,
+        capacity: u64,
+        tenant: &'static str,
+    ) -> (u64, Vec<String>) {
+        let Run { network, hosts, clients, .. } = &stage.run;
+        let callers = hosts.keys().map(|id| Caller::new(&network.ports, *id, tenant));
+        let neighbors =
+            clients.runtime.spawn(join_all(callers.map(|it| neighbor(it, clients.origin))));
+        let Measured { jobs, unknown } = measure(stage, load);
         while !neighbors.is_finished() {
             stage.tick();
         }
+        stage.run.note(&format!("{jobs} jobs, {unknown} unknown outcomes, capacity {capacity}"));
 
+        let mut wrong = Vec::new();
         if capacity == 0 || jobs * 10 < capacity * 7 {
             wrong.push(format!("no collapse: {jobs} jobs, and {capacity} in a closed loop"));
         }
@@ -133,19 +157,13 @@ impl Case {
         }
         let mut failed = neighbors.now_or_never().and_then(Result::ok).unwrap_or_default().concat();
         failed.retain(|(at, _)| stage.leader_changes.iter().all(|it| it.abs_diff(*at) > FAILOVER));
-        if let [(at, why), _, ..] = &failed[..] {
+        if let Some((at, why)) = failed.first() {
             let count = failed.len();
             wrong.push(format!(
                 "no collapse: {count} calls of another tenant failed: at {at:?}, {why}"
             ));
         }
-        let percent = (jobs * 100 / capacity.max(1)).min(100) / 10 * 10;
-        let seen = serde_json::json!({
-            "overloads": 1,
-            format!("overloads with {percent:3} % of the goodput or more"): 1,
-        });
-        stage.run.note(&format!("{jobs} jobs, {unknown} unknown outcomes, capacity {capacity}"));
-        stage.run.report(seed, &format!("{self:?}"), &wrong, seen, BTreeMap::new())
+        (jobs, wrong)
     }
 
     /// The jobs of the closed loop, and the invariants that its run has broken.
@@ -212,13 +230,13 @@ fn measure(stage: &mut Stage, load: &Load) -> Measured {
 
 /// Another tenant acquires records at one node, and extends each lease once. Returns when and why calls
 /// have failed.
-async fn neighbor(ports: Arc<Memory>, node: u64, origin: Instant) -> Vec<(Duration, String)> {
-    let caller = &Caller::new(&ports, node, "neighbor");
+async fn neighbor(caller: Caller, origin: Instant) -> Vec<(Duration, String)> {
+    let caller = &caller;
     let action = |number: u32| async move {
-        sleep(MEASURED / 2 * number / (NEIGHBOR_CALLS / 2)).await;
+        sleep(MEASURED * 2 / 3 * number / NEIGHBOR_ACTIONS).await;
         let called = async { caller.command(Command::Extend(caller.lease().await?)).await };
         let refusal = called.await.err()?;
-        Some((origin.elapsed(), format!("node {node} responded with {refusal:?}")))
+        Some((origin.elapsed(), format!("node {} responded with {refusal:?}", caller.node)))
     };
-    join_all((0..NEIGHBOR_CALLS / 2).map(action)).await.into_iter().flatten().collect()
+    join_all((0..NEIGHBOR_ACTIONS).map(action)).await.into_iter().flatten().collect()
 }
