@@ -238,7 +238,7 @@ impl Node {
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         async move {
             // Before the waiters are handed back, so that this node does not forward them again.
-            self.shared.router.stopping.cancel();
+            self.shared.router.begin_stopping();
             let election = self.shared.config.election_min;
             if !self.idle_tick.is_zero() {
                 // The whole cluster may be stopping.

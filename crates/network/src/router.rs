@@ -24,7 +24,7 @@ mod route;
 mod running;
 pub(crate) mod stale;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tenure_api::extension::Detail;
@@ -33,6 +33,7 @@ use tenure_api::{Cause, NodeAddress, Refusal};
 use tenure_state_machine::Via;
 use tenure_storage::StateStore;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -68,6 +69,8 @@ pub(crate) struct Router {
     pub(crate) request_timeout: Duration,
     /// Cancelled when the node stops, before it transfers leadership.
     pub(crate) stopping: CancellationToken,
+    /// When that was.
+    pub(crate) stopping_since: OnceLock<Instant>,
     /// Cancelled when the node ends all its tasks.
     pub(crate) stopped: CancellationToken,
     /// The tasks that work for clients.
@@ -103,6 +106,12 @@ impl Router {
         origin: Origin,
     ) -> Result<Answered, Refusal> {
         self.run(self.admit(ask, budget, origin)?).await
+    }
+
+    /// Refuses new requests from now on.
+    pub(crate) fn begin_stopping(&self) {
+        self.stopping_since.get_or_init(Instant::now);
+        self.stopping.cancel();
     }
 
     /// Whether this node decides commands now.

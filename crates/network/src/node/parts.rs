@@ -1,8 +1,8 @@
 //! Builds the parts of a node from its storage and its settings.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -235,6 +235,7 @@ impl Core {
             },
             request_timeout: config.request_timeout,
             stopping: CancellationToken::new(),
+            stopping_since: OnceLock::new(),
             stopped: CancellationToken::new(),
             clients: TaskTracker::new(),
             budget: Budget::new(config.memory),

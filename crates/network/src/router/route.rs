@@ -77,8 +77,7 @@ impl Router {
         let Admitted { ask, deadlines, origin, .. } = admitted;
         let mut roles = self.roles.clone();
         loop {
-            // The caller of a complete may have left, and then nobody would resend it.
-            if self.stopping.is_cancelled() && Completes::of(ask) != Completes::All {
+            if self.stopping.is_cancelled() && !self.outlasts_stopping(admitted) {
                 return Err(Refusal::ShuttingDown);
             }
             let now = roles.borrow_and_update().clone();
@@ -102,6 +101,13 @@ impl Router {
                 return Err(Refusal::NoLeader);
             }
         }
+    }
+
+    /// A complete that has arrived before this node began to stop goes on to the next leader. Its caller
+    /// may have left, and then nobody would resend it.
+    fn outlasts_stopping(&self, admitted: &Admitted) -> bool {
+        Completes::of(&admitted.ask) == Completes::All
+            && self.stopping_since.get().is_some_and(|since| admitted.stopwatch.arrived <= *since)
     }
 
     pub(super) async fn forward(
