@@ -34,7 +34,7 @@ pub enum ReceiptError {
     /// then not stored, unless this transaction is retried and succeeds.
     #[error(transparent)]
     Blocked(#[from] Blocked),
-    /// Rolled back: the result cannot be encoded and read back.
+    /// The result cannot be encoded, or decoded again. The transaction was rolled back.
     #[error("rolled back: the result cannot be encoded")]
     Unencodable(#[source] CodecError),
     /// The result exceeds the size limit of a record. The transaction was rolled back.
