@@ -78,7 +78,8 @@ type Options struct {
 	// record that was stored without this option still matches an identical request.
 	Fingerprint func(r *http.Request, body []byte) []byte
 	// Store decides whether a response is stored and replayed. If not, a retry runs the handler
-	// again. The response's Body is nil if it is too large, or the connection was hijacked. The
+	// again. The response's Body is nil if it is too large, or the connection was hijacked. Such a
+	// response cannot be replayed: if Store returns true, retries get 409 response_not_kept. The
 	// default is [Response.IsFinal].
 	Store func(*Response) bool
 	// Strip edits the Header and Body of a response before it is stored, for example to remove a

@@ -31,7 +31,7 @@ export interface HonoContext {
   newResponse?(body: null): Response;
 }
 
-/** The Hono middleware that {@link idempotency} returns. */
+/** The Hono middleware that {@link idempotency} returns. `C` is the type of Hono's context. */
 export interface HonoIdempotency<C> {
   (context: C, next: () => Promise<void>): Promise<Response | undefined>;
   /**

@@ -38,7 +38,8 @@ class Event:
     ``what`` says what happened to a record in ``scope``:
 
     - "ran": an action ran, and its record is complete, with or without a stored result.
-    - "replayed": a duplicate got the stored result of an earlier run.
+    - "replayed": a duplicate found its key completed, and did not run the action. This is reported
+      even if the stored result is unavailable.
     - "took_over": a call took over a lease that had expired or was abandoned.
     - "lost": a holder lost its lease before it stored a result. This is reported when its action or
       ``with`` block ends.

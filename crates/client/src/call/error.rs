@@ -13,7 +13,9 @@ use tenure_transport::{ConnectionError, DialError};
 /// This enum is closed: a command was refused, was never proposed, or may have committed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum CallError {
-    /// A node refused the request, and a retry would not help. No record changed.
+    /// The request was refused, and the client does not retry it. No record changed. A later call
+    /// can succeed if the cause is temporary, as with [`Refusal::Restoring`],
+    /// [`Refusal::StorageFull`] or [`Refusal::QuotaExceeded`].
     #[error("refused")]
     Refused(#[source] Refusal),
     /// The command may have committed, or may still commit. It is safe to send it again with the

@@ -508,12 +508,12 @@ class Client(Settings):
         run twice, if its process crashes or is paused for longer than the lease. The second run
         then sees ``current_lease().may_have_run``.
 
-        If ``fn`` raises, the exception propagates, nothing is stored, and the next caller runs
-        ``fn`` again. By default the record is deleted. After a cancellation, an interrupt, a
-        takeover, a resumed attempt or a committed receipt, and in a manual scope (one where an
-        operator resolves expired leases), the lease is abandoned instead, so the next holder sees
-        ``may_have_run``. After :class:`Unsure`, or if ``fn`` may still be running in a thread, the
-        lease is left to expire.
+        If ``fn`` raises, the exception propagates and nothing is stored. By default the record is
+        deleted, and the next caller runs ``fn`` again. After a cancellation, an interrupt, a
+        takeover, a resumed attempt or a committed receipt, the lease is abandoned instead, so the
+        next holder sees ``may_have_run``. After :class:`Unsure`, or if ``fn`` may still be running
+        in a thread, the lease is left to expire. In a manual scope the record stays by default, and
+        later calls raise :class:`AlreadyInProgress` until an operator resolves it.
 
         Raises :class:`AlreadyInProgress` if another caller is running the action,
         :class:`FingerprintMismatch` if the key was completed for a different request, and

@@ -82,8 +82,10 @@ public final class Tenure implements AutoCloseable {
    * return the stored result.
    *
    * <p>The key's lease is renewed while the action runs. If the action throws, the caller gets that
-   * exception, nothing is stored, and the next call runs the action again. The action can also run
-   * again after a crash: see {@link Lease#mayHaveRun}.
+   * exception, nothing is stored, and by default the next call runs the action again. After {@link
+   * UnsureException} the lease must expire first, and in a manual scope an operator must resolve
+   * it: see {@link Options#onError}. The action can also run again after a crash: see {@link
+   * Lease#mayHaveRun}.
    *
    * @throws InProgressException if another call is still running the action after {@link
    *     Options#waitUpTo}
