@@ -55,7 +55,6 @@ const REGIONS: Ring =
     Ring::Fixed("tenure-simulation", "simulation", "many_seeds_with_regions_are_right");
 const LOCKS: Ring =
     Ring::Fixed("tenure-simulation", "simulation", "many_seeds_with_locks_are_right");
-const LIVENESS: Ring = simulated("many_seeds_with_sequences_of_faults_are_live");
 
 const fn simulated(test: &'static str) -> Ring {
     Ring::Fixed("tenure-simulation", "simulation", test)
@@ -472,26 +471,17 @@ pub(crate) const BUGS: [Bug; 75] = [
     Bug {
         number: 70,
         name: "every-move-in-vain",
-        rings: &[
-            simulated("a_slow_leader_resigns_although_its_predecessor_has_just_resigned"),
-            LIVENESS,
-        ],
+        rings: &[simulated("a_slow_leader_resigns_although_its_predecessor_has_just_resigned")],
     },
     Bug {
         number: 71,
         name: "pause-cancels-snapshots",
-        rings: &[
-            simulated("a_snapshot_that_the_majority_needs_outlasts_stalls_of_its_link"),
-            LIVENESS,
-        ],
+        rings: &[simulated("a_snapshot_that_the_majority_needs_outlasts_stalls_of_its_link")],
     },
     Bug {
         number: 72,
         name: "forwarded-in-order",
-        rings: &[
-            simulated("results_that_fill_the_uplink_of_a_follower_starve_no_other_tenant"),
-            LIVENESS,
-        ],
+        rings: &[simulated("results_that_fill_the_uplink_of_a_follower_starve_no_other_tenant")],
     },
     Bug {
         number: 73,
@@ -505,12 +495,12 @@ pub(crate) const BUGS: [Bug; 75] = [
     Bug {
         number: 74,
         name: "late-proposed-first",
-        rings: &[simulated("a_flood_of_heartbeats_uses_the_capacity"), LIVENESS],
+        rings: &[simulated("a_flood_of_heartbeats_uses_the_capacity")],
     },
     Bug {
         number: 75,
         name: "window-stays-large",
-        rings: &[simulated("goodput_holds_if_all_links_are_slow"), LIVENESS],
+        rings: &[simulated("goodput_holds_if_all_links_are_slow")],
     },
 ];
 

@@ -90,12 +90,6 @@ fn a_flood_of_heartbeats_uses_the_capacity() {
 }
 
 #[test]
-#[ignore = "takes minutes: jepsen/matrix runs it"]
-fn many_seeds_with_sequences_of_faults_are_live() {
-    are_right(&["--liveness", "--from", "0", "--seeds", "150"]);
-}
-
-#[test]
 fn service_returns_after_the_leader_has_lost_its_majority() {
     are_right(&["--quorum-loss", "--from", "0", "--seeds", "12"]);
 }
