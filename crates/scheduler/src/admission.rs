@@ -82,6 +82,12 @@ struct ClassQueue<R> {
     paid_until: usize,
 }
 
+impl<R> ClassQueue<R> {
+    fn has_overdue(&self, tenant: Tenant, now: Duration) -> bool {
+        self.queue.oldest(tenant).is_some_and(|it| it.overdue_at <= now)
+    }
+}
+
 /// The proposals that wait for an entry.
 #[derive(Debug)]
 pub(crate) struct Admission<R> {
@@ -135,12 +141,11 @@ impl<R> Admission<R> {
         committed: Duration,
     ) -> Option<Proposal<R>> {
         let [.., ends, _] = &self.classes;
-        // More leases would only add to the results that this tenant cannot store.
-        let is_behind = |tenant| ends.queue.oldest(tenant).is_some_and(|it| it.overdue_at <= now);
         let mut waiting = self.classes.iter().filter(|it| !it.queue.is_empty());
         let highest = waiting.next()?;
         let guaranteed = waiting.filter(|it| it.paid_until < self.sent).find_map(|it| {
-            let may_go = |tenant| it.class != Class::Acquire || !is_behind(tenant);
+            // More leases would only add to the results that this tenant cannot store.
+            let may_go = |tenant| it.class != Class::Acquire || !ends.has_overdue(tenant, now);
             Some((it.class, it.queue.next_turn(may_go)?))
         });
         let by_priority = || Some((highest.class, highest.queue.next_turn(|_| true)?));
@@ -171,11 +176,10 @@ impl<R> Admission<R> {
             self.next_sweep = now + self.max_delay / SWEEPS;
             // They would all enter the log in the pause between those ends' timeouts and their resends.
             let [.., ends, acquires] = &mut self.classes;
-            let is_behind = |it: &Queued<R>| {
-                let tenant = Tenant::of(it.proposal.credential, &it.proposal.commands);
-                ends.queue.oldest(tenant).is_some_and(|end| end.overdue_at <= now)
+            let must_go = |it: &Queued<R>| {
+                let Proposal { credential, commands, .. } = &it.proposal;
+                it.overdue_at <= now && ends.has_overdue(Tenant::of(*credential, commands), now)
             };
-            let must_go = |it: &Queued<R>| it.overdue_at <= now && is_behind(it);
             acquires.queue.remove_oldest(must_go, |queued| shed.push(queued.proposal));
             for ClassQueue { class, queue, .. } in &mut self.classes {
                 let must_go = |it: &Queued<R>| {

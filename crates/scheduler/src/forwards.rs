@@ -7,7 +7,7 @@ use tenure_state_machine::access::CredentialId;
 
 use crate::admission::{Class, Tenant};
 use crate::fair_queue::FairQueue;
-use crate::proposal::bytes;
+use crate::proposal::Size;
 
 /// A request is late after one part in this many of its time. The rest is for its transfer and its
 /// commit.
@@ -44,7 +44,7 @@ impl<T> Forwards<T> {
         let key = (Tenant::of(credential, commands), Class::of(commands));
         self.queue.push(
             key,
-            FRAME_BYTES + bytes(commands),
+            FRAME_BYTES + Size::of(commands).bytes,
             (now + budget / QUEUEING_SHARE, request),
         );
     }

@@ -56,16 +56,22 @@ impl<R> Proposal<R> {
     /// How much of an entry it takes: its size in bytes, but at least a minimum per command.
     #[must_use]
     pub fn weight(&self) -> usize {
-        weight(&self.commands)
+        Size::of(&self.commands).weight
     }
 }
 
-pub(crate) fn weight(commands: &[Command]) -> usize {
-    bytes(commands).max(commands.len() * COMMAND_WEIGHT)
+/// How much of a link, and of an entry, some commands take.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Size {
+    pub(crate) bytes: usize,
+    pub(crate) weight: usize,
 }
 
-pub(crate) fn bytes(commands: &[Command]) -> usize {
-    commands.iter().map(Command::size).sum()
+impl Size {
+    pub(crate) fn of(commands: &[Command]) -> Self {
+        let bytes = commands.iter().map(Command::size).sum();
+        Self { bytes, weight: bytes.max(commands.len() * COMMAND_WEIGHT) }
+    }
 }
 
 /// A complete whose resend is worth recognizing. A small one costs less in the log than a lookup for

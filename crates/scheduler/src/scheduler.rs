@@ -9,8 +9,7 @@ use tenure_state_machine::{Attempt, Command, Name, Token};
 use crate::admission::Admission;
 use crate::pacing::{Pacing, Wait};
 use crate::proposal::{
-    COMMAND_WEIGHT, Precondition, Proposal, Rejection, Reservation, WatchId, bytes, large_complete,
-    weight,
+    COMMAND_WEIGHT, Precondition, Proposal, Rejection, Reservation, Size, WatchId, large_complete,
 };
 use crate::waiters::Waiters;
 use crate::window::{Sent, Window};
@@ -311,14 +310,15 @@ impl<R, W: Clone> Scheduler<R, W> {
             return;
         };
         let is_allowed = |waiter: &W, acquire: &Command| {
-            weight(std::slice::from_ref(acquire)) <= draft.room()
+            Size::of(std::slice::from_ref(acquire)).weight <= draft.room()
                 && shell.may_hand_over(waiter, acquire)
         };
         if let Some((waiter, acquire, reservation)) =
             self.waiters.hand_over(&end.name, draft.term, is_allowed)
         {
             draft.held.reservations.push(reservation);
-            self.append(draft, vec![acquire], Requester::Handover(waiter));
+            let commands = vec![acquire];
+            self.append(draft, Size::of(&commands), commands, Requester::Handover(waiter));
         }
     }
 
@@ -351,10 +351,8 @@ impl<R, W: Clone> Scheduler<R, W> {
             Some(Precondition::Reserved(reservation)) => Some(reservation.term),
             Some(Precondition::Untouched(watch)) => self.watches.get(watch).map(|(_, term)| *term),
         };
-        if holds_in != Some(draft.term)
-            || proposal.weight() > draft.room()
-            || !shell.claim(&proposal)
-        {
+        let size = Size::of(&proposal.commands);
+        if holds_in != Some(draft.term) || size.weight > draft.room() || !shell.claim(&proposal) {
             self.reject(proposal, Rejection::Outdated);
             return false;
         }
@@ -362,14 +360,20 @@ impl<R, W: Clone> Scheduler<R, W> {
         if let Some(Precondition::Reserved(reservation)) = precondition {
             draft.held.reservations.push(reservation);
         }
-        self.append(draft, commands, Requester::Request(request));
+        self.append(draft, size, commands, Requester::Request(request));
         true
     }
 
-    fn append(&mut self, draft: &mut Draft<R, W>, commands: Vec<Command>, by: Requester<R, W>) {
+    fn append(
+        &mut self,
+        draft: &mut Draft<R, W>,
+        size: Size,
+        commands: Vec<Command>,
+        by: Requester<R, W>,
+    ) {
         self.watches.retain(|_, (name, _)| !commands.iter().any(|it| it.names().contains(name)));
-        draft.weight += weight(&commands);
-        draft.bytes += bytes(&commands);
+        draft.weight += size.weight;
+        draft.bytes += size.bytes;
         draft.requests.push((commands.len(), by));
         draft.commands.extend(commands);
     }

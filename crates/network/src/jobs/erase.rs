@@ -23,7 +23,7 @@ use tenure_state_machine::limits::ENTRY_NAMES;
 use tenure_state_machine::{
     Answer, ClusterVersion, Command, Erase, EraseMany, Name, Record, State, time, visible,
 };
-use tenure_storage::{Page, StateStore};
+use tenure_storage::Page;
 use tenure_transport::{Connection, DialTimeouts};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -89,7 +89,7 @@ pub(crate) async fn run(
     request: &EraseRequest,
     deadline: Instant,
 ) -> Outcome<Reply> {
-    let eraser = Eraser { leader, gate, state: &gate.state, proposer: &members.proposer };
+    let eraser = Eraser { leader, gate, proposer: &members.proposer };
     // The entry for one record cannot say when the erase began.
     let began_earlier = request.from.is_some() && gate.state.version() >= EraseMany::SINCE;
     let done = match &request.what {
@@ -117,7 +117,6 @@ type Done = Result<Erased, Decided>;
 struct Eraser<'a> {
     leader: &'a LeaderService,
     gate: &'a Gate,
-    state: &'a StateStore,
     proposer: &'a Proposer,
 }
 
@@ -143,11 +142,11 @@ impl Eraser<'_> {
         self.gate.check_needs(EraseMany::SINCE)?;
         // Whatever was acknowledged before the request is in the state that is read now.
         self.leader.read_index(deadline).await?;
-        let at = read_at(self.state.applied());
+        let at = read_at(self.gate.state.applied());
         if time::is_too_late(request.not_after_ms, at.now_ms) {
             return Ok(Err(Decided { answer: Answer::TooLate, at }));
         }
-        let mut began = Beginning { token: self.state.last_token(), clock_ms: at.now_ms };
+        let mut began = Beginning { token: self.gate.state.last_token(), clock_ms: at.now_ms };
         if let Some(from) = &request.from {
             match from.began_ms() {
                 Some(began_ms) => began.clock_ms = began_ms.min(at.now_ms),
@@ -165,7 +164,7 @@ impl Eraser<'_> {
             Ok(true) => Ok(Ok(erased)),
             // The caller goes on from what was erased so far.
             Ok(false) | Err(_) if after != before => {
-                erased.next = after.map(|after| match self.state.version() >= TIMED_SINCE {
+                erased.next = after.map(|after| match self.gate.state.version() >= TIMED_SINCE {
                     true => EraseFrom::timed(began.clock_ms, after),
                     false => EraseFrom { through: began.token, after },
                 });
@@ -217,7 +216,7 @@ impl Eraser<'_> {
         };
         let (prefix, after) = (stored(prefix), progress.after.as_deref().map(stored));
         let began = progress.began;
-        let found = self.state.blocking(move |state| {
+        let found = self.gate.state.blocking(move |state| {
             let page = Page {
                 prefix: &prefix,
                 after: after.as_deref(),

@@ -40,7 +40,7 @@ impl ReadIndexCaller for AwaitingReadIndex {
     fn answer(self: Box<Self>, confirmed: bool) {
         let Self(leader, proposal) = *self;
         if !confirmed {
-            return leader.schedule.refuse(proposal, Undecided::NotProposed);
+            return leader.proposer.schedule.refuse(proposal, Undecided::NotProposed);
         }
         leader.with_records(proposal, |leader, proposal, seen| {
             let read = || match seen {
@@ -50,7 +50,7 @@ impl ReadIndexCaller for AwaitingReadIndex {
                 _ => Ok(None),
             };
             match read().transpose() {
-                Some(outcome) => leader.schedule.answer(proposal, outcome),
+                Some(outcome) => leader.proposer.schedule.answer(proposal, outcome),
                 None => leader.submit(proposal, &Seen::Nothing),
             }
         });
@@ -107,13 +107,13 @@ impl LeaderService {
             self.gate.check_may_propose(&proposal.commands)
         });
         match checked {
-            Ok(()) => self.schedule.submit(proposal),
+            Ok(()) => self.proposer.schedule.submit(proposal),
             Err(Undecided::Refused(
                 refusal @ (Refusal::StorageFull | Refusal::Restoring { .. }),
             )) => {
                 self.read_despite(proposal, refusal);
             }
-            Err(refused) => self.schedule.refuse(proposal, refused),
+            Err(refused) => self.proposer.schedule.refuse(proposal, refused),
         }
     }
 
@@ -127,7 +127,7 @@ impl LeaderService {
                 read.await?.pop().ok_or(Undecided::NotProposed)?.map_err(Undecided::Refused)
             };
             let outcome = while_waiting(&proposal, read).await;
-            leader.schedule.answer(proposal, outcome);
+            leader.proposer.schedule.answer(proposal, outcome);
         });
     }
 
@@ -141,7 +141,7 @@ impl LeaderService {
             let read = async { Ok(leader.loader.see_stored(command_of(&proposal)).await?) };
             match while_waiting(&proposal, read).await {
                 Ok(seen) => then(&leader, proposal, &seen),
-                Err(why) => leader.schedule.refuse(proposal, why),
+                Err(why) => leader.proposer.schedule.refuse(proposal, why),
             }
         });
     }

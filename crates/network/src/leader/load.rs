@@ -9,7 +9,7 @@ use tenure_api::frame::Ask;
 use tenure_scheduler::needs_record;
 use tenure_state_machine::access::{Need, Verb};
 use tenure_state_machine::{Command, Name, Record};
-use tenure_storage::{Applied, StateStore};
+use tenure_storage::Applied;
 use tokio::time::{Instant, timeout_at};
 
 use super::gate::{self, Gate};
@@ -52,19 +52,18 @@ async fn within<T>(deadline: Instant, read: impl Future<Output = io::Result<T>>)
 /// Reads the applied state, on a leader or a follower.
 #[derive(Debug)]
 pub(crate) struct Loader {
-    state: StateStore,
     gate: Arc<Gate>,
 }
 
 impl Loader {
     pub(crate) fn new(gate: Arc<Gate>) -> Self {
-        Self { state: gate.state.clone(), gate }
+        Self { gate }
     }
 
     pub(crate) async fn fetch(&self, name: &Name, deadline: Instant) -> Outcome<RecordAt> {
-        match self.state.read_cached(name) {
+        match self.gate.state.read_cached(name) {
             Some(read) => Ok(read),
-            None => Box::pin(within(deadline, self.state.fetch(name))).await,
+            None => Box::pin(within(deadline, self.gate.state.fetch(name))).await,
         }
     }
 
@@ -77,16 +76,16 @@ impl Loader {
 
     pub(super) fn see_cached(&self, command: &Command) -> Option<Seen> {
         match command.names() {
-            [name] if needs_record(command) => self.state.read_cached(name).map(Seen::One),
+            [name] if needs_record(command) => self.gate.state.read_cached(name).map(Seen::One),
             _ => command.acquire().is_none().then_some(Seen::Nothing),
         }
     }
 
     pub(super) async fn see_stored(&self, command: &Command) -> io::Result<Seen> {
         if let ([name], true) = (command.names(), needs_record(command)) {
-            return self.state.fetch(name).await.map(Seen::One);
+            return self.gate.state.fetch(name).await.map(Seen::One);
         }
-        let (records, applied) = self.state.fetch_together(command.names()).await?;
+        let (records, applied) = self.gate.state.fetch_together(command.names()).await?;
         Ok(Seen::Several(records, applied))
     }
 
@@ -102,7 +101,7 @@ impl Loader {
             return Ok((vec![record], applied));
         }
         let names: Vec<_> = (0..=u8::MAX).take(limit.into()).map(|slot| name.slot(slot)).collect();
-        within(deadline, self.state.fetch_together(&names)).await
+        within(deadline, self.gate.state.fetch_together(&names)).await
     }
 
     /// Loads the records whose payloads the answer may have, and estimates their memory in bytes. What
@@ -114,7 +113,7 @@ impl Loader {
         authority: Authority,
         deadline: Instant,
     ) -> usize {
-        let access = self.state.access();
+        let access = self.gate.state.access();
         let Ok(grants) = self.gate.find(&access, authority) else { return 0 };
         let weight = |(record, _): RecordAt| record.map_or(0, |record| weight::record(&record));
         let (mut bytes, mut missing) = (0, Vec::new());
@@ -122,7 +121,7 @@ impl Loader {
             let need = Need::Scope(name.scope(), Verb::Read);
             // The answer refuses payloads beyond that, so the estimate may stop there.
             if bytes < 2 * BATCH_REPLAY_BYTES && gate::check(grants, Some(&need)).is_ok() {
-                match self.state.read_cached(name) {
+                match self.gate.state.read_cached(name) {
                     Some(read) => bytes += weight(read),
                     None => missing.push(name.clone()),
                 }
@@ -130,9 +129,9 @@ impl Loader {
         }
         if !missing.is_empty() {
             // A read error stops the node by itself.
-            drop(Box::pin(within(deadline, self.state.prefetch(&missing))).await);
+            drop(Box::pin(within(deadline, self.gate.state.prefetch(&missing))).await);
         }
-        let loaded = missing.iter().filter_map(|name| self.state.read_cached(name));
+        let loaded = missing.iter().filter_map(|name| self.gate.state.read_cached(name));
         bytes + loaded.map(weight).sum::<usize>()
     }
 }

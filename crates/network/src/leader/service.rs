@@ -11,7 +11,6 @@ use super::load::Loader;
 use super::propose::Proposer;
 use super::rates::Rates;
 use super::read_index::ReadIndex;
-use super::schedule::Schedule;
 use super::waiters::Waiters;
 
 /// Each node has one, and uses it while it leads. A follower needs only the [`Gate`], the [`Loader`]
@@ -22,7 +21,6 @@ pub(crate) struct LeaderService {
     pub(super) loader: Loader,
     pub(super) rates: Rates,
     pub(super) read_index: ReadIndex,
-    pub(super) schedule: Arc<Schedule>,
     pub(super) proposer: Proposer,
     pub(super) waiters: Arc<Waiters>,
     /// Outside the scheduler's lock, for which apply must not wait.
@@ -44,7 +42,6 @@ impl LeaderService {
             gate,
             rates: Rates::default(),
             read_index,
-            schedule: Arc::clone(&proposer.schedule),
             proposer,
             waiters,
             fresh_tokens,

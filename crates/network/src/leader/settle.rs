@@ -37,8 +37,8 @@ impl LeaderService {
     ) -> Outcome<Decided> {
         let term = self.gate.present()?.term;
         let watch = UntouchedGuard(
-            &self.schedule,
-            self.schedule.with(|it| it.watch(complete.name.clone(), term)),
+            &self.proposer.schedule,
+            self.proposer.schedule.with(|it| it.watch(complete.name.clone(), term)),
         );
         self.proposer.tick(deadline).await?;
         let (record, applied) = self.loader.fetch(&complete.name, deadline).await?;

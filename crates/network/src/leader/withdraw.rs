@@ -26,7 +26,8 @@ impl LeaderService {
         authority: Authority,
         deadline: Instant,
     ) -> Outcome<Decided> {
-        self.schedule.with(|it| it.withdraw(name, attempt, self.schedule.now()));
+        let schedule = &self.proposer.schedule;
+        schedule.with(|it| it.withdraw(name, attempt, schedule.now()));
         self.proposer.tick(deadline).await?;
         let slots = self.loader.fetch_slots(name, limit, deadline).await?;
         let Some((slot, token)) = held_by(&slots.0, slots.1.clock_ms, attempt) else {
