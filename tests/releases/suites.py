@@ -46,6 +46,8 @@ def prepare_clients(tree: Tree, arguments: list[str]) -> dict[str, str]:
     parser.add_argument("--subjects", default="")
     subjects = set(parser.parse_known_args(arguments)[0].subjects.split(",")) - {""}
     build(tree, DRIVERS, subjects)
+    # The release's runner started its predecessor's node. Today's knows how to start the release's.
+    shutil.copy(ROOT / "tests/clients/runner/released.py", tree.folder / "tests/clients/runner")
     scenarios = tree.folder / "tests/clients/scenarios"
     shutil.rmtree(scenarios)
     scenarios.mkdir()

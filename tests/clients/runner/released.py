@@ -21,7 +21,8 @@ class Released(Cluster):
             data = stack.enter_context(tempfile.TemporaryDirectory())
             command = [binary, "server", "--pretend-version=4", "--log-level=error", "--id=1"]
             command += [f"--http={http}", f"--rpc={rpc}", f"--bootstrap=1={http},{rpc}"]
-            command += [f"--data-dir={data}"]
+            # In 0.4.0, an idle tick can be the first entry, which leaves the cluster at version 1.
+            command += [f"--data-dir={data}", "--idle-tick-ms=0"]
             node = stack.enter_context(subprocess.Popen(command, env={"PATH": os.environ["PATH"]}))
             stack.callback(node.kill)
             self._await_version()
