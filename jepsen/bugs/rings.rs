@@ -61,7 +61,7 @@ const fn simulated(test: &'static str) -> Ring {
 }
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 75] = [
+pub(crate) const BUGS: [Bug; 76] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -501,6 +501,15 @@ pub(crate) const BUGS: [Bug; 75] = [
         number: 75,
         name: "window-stays-large",
         rings: &[simulated("goodput_holds_if_all_links_are_slow")],
+    },
+    Bug {
+        number: 76,
+        name: "tick-before-incarnation",
+        rings: &[Ring::Drawn(
+            NETWORK,
+            "gray",
+            "bootstrap::an_idle_tick_costs_a_new_cluster_neither_its_version_nor_its_token_floor",
+        )],
     },
 ];
 

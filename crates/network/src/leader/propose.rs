@@ -19,7 +19,7 @@ use openraft::vote::leader_id_std::CommittedLeaderId;
 use tenure_api::frame::{Decided, Position};
 use tenure_scheduler::{Next, Rejection};
 use tenure_state_machine::{Answer, At, Command, Entry};
-use tenure_storage::{LogTimes, Raft, TypeConfig};
+use tenure_storage::{LogTimes, Raft, StateStore, TypeConfig};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -38,13 +38,19 @@ use crate::time::cluster_time::Present;
 #[derive(Debug, Clone)]
 pub(crate) struct Proposer {
     pub(super) schedule: Arc<Schedule>,
+    state: StateStore,
     _running: Arc<AbortOnDropHandle<()>>,
 }
 
 impl Proposer {
     pub(crate) fn start(task: Task) -> Self {
         let schedule = Arc::clone(&task.schedule);
-        Self { schedule, _running: Arc::new(AbortOnDropHandle::new(tokio::spawn(task.run()))) }
+        let state = task.gate.state.clone();
+        Self {
+            schedule,
+            state,
+            _running: Arc::new(AbortOnDropHandle::new(tokio::spawn(task.run()))),
+        }
     }
 
     /// Whether the log makes no progress.
@@ -99,6 +105,12 @@ impl Proposer {
         commands: Vec<Command>,
         deadline: Instant,
     ) -> Outcome<Vec<Decided>> {
+        // A cluster counts as new only until its first stamp. A tick before the incarnation would leave
+        // it at version 1, and without its token floor.
+        let is_founding = matches!(commands.first(), Some(Command::Incarnation(_)));
+        if !is_founding && self.state.founding().is_none() {
+            return Err(Undecided::NotProposed);
+        }
         self.propose_for(None, Authority::Full, commands, deadline).await
     }
 

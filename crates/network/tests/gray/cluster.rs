@@ -55,11 +55,16 @@ impl Cluster {
         Self { config, ..Self::default() }.bootstrap(3).await
     }
 
-    pub(crate) async fn bootstrap(mut self, nodes: u64) -> Self {
+    /// Starts the first nodes, and does not wait for a leader.
+    pub(crate) async fn start_first(&mut self, nodes: u64) {
         self.disks = (1..=5).map(|id| (id, SimulatedDisk::default())).collect();
         let first = JoinMode::Bootstrap((1..=nodes).map(|id| (id, member(id))).collect());
         let started = join_all((1..=nodes).map(|id| self.launch(id, first.clone()))).await;
         self.nodes = (1..).zip(started).collect();
+    }
+
+    pub(crate) async fn bootstrap(mut self, nodes: u64) -> Self {
+        self.start_first(nodes).await;
         self.lead(1).await;
         self.caller(1).await.cycle(0).await.unwrap();
         sleep(ms(3000)).await;

@@ -9,6 +9,7 @@
 )]
 
 mod actions;
+mod bootstrap;
 mod cluster;
 mod combined;
 mod links;
