@@ -99,7 +99,8 @@ impl Client {
 
     /// Follows who holds a lock. The first item is the current holder, or `None` if the lock is
     /// free. Each later item blocks until the holder changes, and may skip a short-lived holder.
-    /// The iterator never ends, even after an error. See [`Holders::next`](crate::Holders::next).
+    /// The iterator never ends: after an error, it starts again with the current holder. See
+    /// [`Holders::next`](crate::Holders::next).
     ///
     /// # Errors
     /// [`Invalid`] if the scope or the key is not valid.
@@ -138,8 +139,8 @@ impl Client {
         OnceMany { many: self.client.once_many(scope, items, key), runtime: self.runtime.clone() }
     }
 
-    /// Blocks until pending results are recorded and other background work has ended. Call it
-    /// before the program exits. The client can be used afterwards. See
+    /// Blocks until pending results are recorded or given up, and other background work has ended.
+    /// Call it before the program exits. The client can be used afterwards. See
     /// [`Client::close`](crate::Client::close).
     pub fn close(&self) {
         self.runtime.block_on(self.client.close());
@@ -180,8 +181,8 @@ impl Client {
         self.runtime.block_on(Box::pin(self.client.complete(complete)))
     }
 
-    /// Releases a record without a result. The next caller can acquire it. See
-    /// [`Client::release`](crate::Client::release).
+    /// Deletes a record that the given token holds, so that the next caller can acquire the key.
+    /// See [`Client::release`](crate::Client::release).
     ///
     /// # Errors
     /// [`CallError`].
@@ -288,7 +289,8 @@ impl Lock {
     /// Waits for the lock, and runs the block in this thread. See [`Lock::run`](crate::Lock::run).
     ///
     /// # Errors
-    /// [`LockError`]. Nothing can stop the block, so a lost lock is reported when the block returns.
+    /// [`LockError`]. Nothing can stop the block, so a lost lock is reported when the block
+    /// returns, unless the block returns its own error.
     pub fn run<T, E>(
         self,
         block: impl FnOnce(LeaseHandle) -> Result<T, E>,
@@ -325,7 +327,8 @@ impl<I, P> OnceMany<I, P> {
         OnceMany { many: set(self.many), runtime: self.runtime }
     }
 
-    /// Runs the action for each new item, in this thread and in their order. See
+    /// Runs the action for each item whose lease this call acquires, in this thread and in their
+    /// order. Returns one outcome per item, including duplicates. See
     /// [`OnceMany::run`](crate::OnceMany::run).
     pub fn run<T, E>(self, mut action: impl FnMut(I, LeaseHandle) -> Result<T, E>) -> Outcomes<T, E>
     where
@@ -346,7 +349,8 @@ impl<I, P> OnceMany<I, P> {
         runtime.block_on(progress.finish())
     }
 
-    /// Runs one action for all new items, in this thread. See
+    /// Calls the action once, in this thread, with all the items whose leases this call acquires,
+    /// if there are any. The action must return one result per item, in the same order. See
     /// [`OnceMany::run_together`](crate::OnceMany::run_together).
     pub fn run_together<T, E>(
         self,
@@ -423,7 +427,8 @@ impl Lease {
     }
 
     /// Ends the lease of an action that has stopped, and may have had its effect. The next holder
-    /// sees `may_have_run`. See [`Lease::abandon`](crate::Lease::abandon).
+    /// sees `may_have_run`. A lease that is lost, or whose action called `keep`, is left to expire
+    /// instead. See [`Lease::abandon`](crate::Lease::abandon).
     ///
     /// # Errors
     /// [`CallError`].
@@ -453,8 +458,9 @@ impl Lease {
         self.runtime.block_on(self.lease.complete(payload))
     }
 
-    /// Deletes the record, and with it any trace of an earlier run. Another caller may run the
-    /// action at once. See [`Lease::release`](crate::Lease::release).
+    /// Deletes the record, and with it any trace of an earlier run, unless the record is complete
+    /// or was taken over. Another caller may then run the action at once. See
+    /// [`Lease::release`](crate::Lease::release).
     ///
     /// # Errors
     /// [`CallError`].

@@ -94,8 +94,9 @@ impl ClientBuilder {
         self
     }
 
-    /// The credential, `tnr_…`, as `tenure credential create` prints it. A secured cluster needs one.
-    /// It is refused without [`ClientBuilder::tls`], because others could read it.
+    /// The credential, `tnr_…`, as `tenure credential create` prints it. A secured cluster needs
+    /// one. `build` refuses a credential without TLS, which [`ClientBuilder::tls`] or an `https://`
+    /// endpoint turns on.
     pub fn credential(mut self, credential: impl Into<String>) -> Self {
         self.config.credential = Some(Secret(credential.into()));
         self
@@ -144,7 +145,8 @@ impl ClientBuilder {
         self
     }
 
-    /// The exponential backoff between the retries of a call: from 10 ms up to 500 ms by default.
+    /// The exponential backoff between the retries of a call: from 10 ms up to 500 ms by default,
+    /// plus jitter.
     pub fn retry(mut self, retry: Retry) -> Self {
         self.config.retry = retry;
         self

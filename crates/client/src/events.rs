@@ -16,16 +16,17 @@ use tracing::{debug, info, warn};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// An action has run, and its result is recorded.
+    /// An action has run, and its record is complete, with or without a stored result.
     Ran,
-    /// A call got the result of an earlier run.
+    /// A duplicate found its key completed, and did not run the action. This is reported even if
+    /// the stored result is missing or cannot be decoded.
     Replayed,
     /// A caller took over from a holder whose lease had expired or was abandoned.
     TookOver,
     /// A holder has lost its lease before it had ended it.
     Lost,
-    /// A call that was allowed to wait for another holder got its response after this time. Without
-    /// another holder, the time is one round trip.
+    /// A call that was allowed to wait for another holder spent this time on its acquire. This is
+    /// also reported if there was no other holder, or if the acquire failed.
     Waited(Duration),
     /// A result cannot be decoded as its own type. It is stored, and duplicates fail to read it.
     UndecodableResult,

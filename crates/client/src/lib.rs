@@ -194,8 +194,8 @@
 //! - The types of the protocol ([`Command`], [`Answer`], [`Refusal`] and their parts) are exhaustive,
 //!   and never gain a variant or a field, so a `match` on them keeps compiling. New data of the
 //!   protocol goes into new types that are `#[non_exhaustive]`.
-//! - Frames are encrypted only if the client is given [`ClientBuilder::tls`]. A secured cluster
-//!   also wants [`ClientBuilder::credential`].
+//! - Frames are encrypted only with [`ClientBuilder::tls`] or an `https://` endpoint. A secured
+//!   cluster also wants [`ClientBuilder::credential`].
 
 /// The page of the manual, whose code must compile.
 #[cfg(all(doctest, feature = "postgres"))]

@@ -99,8 +99,8 @@ impl Lock {
         Self(self.0.limit(limit))
     }
 
-    /// How long the lock lasts without a heartbeat, and so how long others wait after this process
-    /// dies: 30 s by default. It does not limit how long the block may run.
+    /// How long the lock lasts without a heartbeat, and so, outside a manual scope, how long others
+    /// wait after this process dies: 30 s by default. It does not limit how long the block may run.
     pub fn lease(self, lease: Duration) -> Self {
         Self(self.0.lease(lease))
     }
@@ -111,14 +111,16 @@ impl Lock {
         Self(self.0.holder(holder))
     }
 
-    /// The maximum time to hold the lock. After that, the lock counts as lost and the block is
-    /// stopped. By default there is no limit. See [`LeaseRequest::max_hold`].
+    /// The maximum time to hold the lock. After that, the lock counts as lost and an async block is
+    /// dropped. Blocking code keeps running. By default there is no limit. See
+    /// [`LeaseRequest::max_hold`].
     pub fn max_hold(self, limit: Duration) -> Self {
         Self(self.0.max_hold(limit))
     }
 
     /// Waits for the lock, runs the block, and releases the lock. If the lock is lost, the block's
-    /// future is dropped. In a manual scope, an error or a panic abandons the lock instead.
+    /// future is dropped. In a manual scope, an error or a panic abandons the lock instead. After
+    /// [`LeaseHandle::keep`], the lock is left to expire.
     ///
     /// # Errors
     /// [`LockError`]. The block's own error wins over a lost lock.

@@ -66,7 +66,7 @@ impl IdempotencyLayer {
     ///
     /// # Dropping
     /// Running handlers continue. If the program exits before their responses are stored, retries
-    /// run them again.
+    /// can run them again.
     pub async fn drain(&self) {
         let Settings { client, running, running_limit, .. } = &*self.settings;
         // This request for permits comes before all later ones.

@@ -56,11 +56,12 @@ pub(crate) enum Problem {
     Internal,
 }
 
-/// Whether the handler ran for a request that got an error response from the layer.
+/// Whether the layer refused a request, or failed it after its handler had started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// No handler ran for the request, and none will.
+    /// The request was refused before its handler ran or, in a handler with a SQL receipt, before
+    /// the body of that transaction ran. An earlier request with the key may have run.
     Refused,
     /// A handler ran for the request, to its end or in part.
     Unknown,
@@ -239,7 +240,7 @@ pub struct Refusal {
     pub code: &'static str,
     /// Whether the same request may succeed later.
     pub retryable: bool,
-    /// Whether a handler ran for this request.
+    /// Whether this request was refused, or its handler may have had an effect.
     pub outcome: Outcome,
     /// With `response_not_kept`: the status of the first response, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]

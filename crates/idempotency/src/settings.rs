@@ -24,8 +24,8 @@ use crate::problem::Refusal;
 
 /// The default maximum body size of a request that is deduplicated, in bytes (1 MiB).
 pub const REQUEST_BYTES: usize = BODY_BYTES;
-/// Default for the number of handlers that may run at a time. Handlers whose clients have
-/// disconnected count, too. Otherwise a client could start any number of handlers by sending
+/// The default maximum number of concurrent requests that are deduplicated. Handlers whose clients
+/// have disconnected count, too. Otherwise a client could start any number of handlers by sending
 /// requests and disconnecting.
 pub const RUNNING: u32 = 1024;
 /// The default maximum for the `Retry-After` header that a duplicate gets while the first request
@@ -47,7 +47,7 @@ pub(crate) fn guarded<T>(hook: impl FnOnce() -> T) -> Option<T> {
     returned.inspect_err(|_| error!("a callback in the layer's settings panicked")).ok()
 }
 
-/// Settings of an [`IdempotencyLayer`](crate::IdempotencyLayer). Each method names its default.
+/// Settings of an [`IdempotencyLayer`](crate::IdempotencyLayer). Call `build` to create the layer.
 #[derive(Debug)]
 #[must_use = "it is not a layer yet"]
 pub struct IdempotencyBuilder(Settings);
@@ -206,10 +206,10 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// Decides which statuses are stored and replayed. The default is all except 307, 308, 401, 407,
-    /// 408, 419, 421, 425, 429, 499, 5xx, a 4xx with `Retry-After` and Tenure's own retryable refusals,
-    /// which ask for the request again. A response that is not stored is
-    /// sent unchanged and its lease ends, so the next request with the key runs.
+    /// Decides which statuses are stored and replayed. The default is all except 307, 308, 401,
+    /// 407, 408, 419, 421, 425, 429, 499, 5xx, a 4xx with `Retry-After` and Tenure's own retryable
+    /// refusals, which ask for the request again. A response that is not stored is sent unchanged
+    /// and a retry can run the handler again. In a manual scope, that may need an operator.
     ///
     /// Store every status that can follow an effect that must not come twice. A 5xx can follow a
     /// part of the effect. So can a 408 from a timeout layer inside of this one.
@@ -223,7 +223,7 @@ impl IdempotencyBuilder {
     /// of every response before it sends it.
     ///
     /// If this function, `stores` or [`strip`](Self::strip) panics, the response is sent but not
-    /// stored, and its request does not run again.
+    /// stored, and retries get 409 `response_not_kept`.
     pub fn stores_if(
         mut self,
         stores: impl Fn(&Response<Bytes>) -> bool + Send + Sync + 'static,
@@ -233,8 +233,8 @@ impl IdempotencyBuilder {
     }
 
     /// Marks additional responses as asking the client to retry, such as a redirect to the login
-    /// page. They are never stored, so a retry runs the handler again. Their lease is abandoned,
-    /// unless their status has its own rule.
+    /// page. They are never stored. Unless their status has its own rule, their lease is abandoned:
+    /// a retry runs the handler again or, in a manual scope, gets 409 until an operator acts.
     pub fn retry_if(
         mut self,
         asks: impl Fn(&http::response::Parts) -> bool + Send + Sync + 'static,
@@ -286,8 +286,8 @@ impl IdempotencyBuilder {
     }
 
     /// How long a handler is protected without a heartbeat: 2 ms to 24 h, in whole milliseconds.
-    /// The default is 30 s. This limits how long retries must wait after a crash of this process.
-    /// It does not limit how long a handler may take.
+    /// The default is 30 s. Outside a manual scope, this limits how long retries must wait after a
+    /// crash of this process. It does not limit how long a handler may take.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.0.lease = lease;
         self
@@ -317,8 +317,8 @@ impl IdempotencyBuilder {
     }
 
     /// How long a handler and its response body may keep running after the client has disconnected.
-    /// Then they are dropped and the lease is abandoned, so the retry runs and sees `may_have_run`. By
-    /// default there is no limit.
+    /// Then they are dropped, nothing is stored, and the next holder sees `may_have_run`. By
+    /// default a handler has no limit, and a body over the response limit gets one lease period.
     pub fn disconnect_timeout(mut self, timeout: Duration) -> Self {
         self.0.disconnect_timeout = Some(timeout);
         self
@@ -339,8 +339,8 @@ impl IdempotencyBuilder {
     }
 
     /// Largest body of a response that is stored, in bytes. The default is 1 MiB, which is also the
-    /// maximum. The body is held in memory. A larger response is sent but not stored, and its
-    /// request does not run again.
+    /// maximum. The body is held in memory. A larger response is sent but not stored. If it would
+    /// otherwise have been stored, retries get 409 `response_not_kept`.
     pub fn response_limit(mut self, bytes: usize) -> Self {
         self.0.response_limit = bytes;
         self
@@ -353,8 +353,9 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// The maximum number of concurrent handlers, including those whose clients have disconnected.
-    /// The default is 1024. Further requests get 503.
+    /// The maximum number of concurrent requests that are deduplicated, including duplicates that
+    /// wait and handlers whose clients have disconnected. The default is 1024. Further requests get
+    /// 503.
     pub fn running_limit(mut self, handlers: u32) -> Self {
         self.0.running_limit = handlers;
         self

@@ -299,10 +299,10 @@ impl Client {
         self.in_doubt.iter().for_each(|flag| flag.store(is_in_doubt, Ordering::Relaxed));
     }
 
-    /// Sends one low-level command, and returns the cluster's response. An acquire waits up to
-    /// `wait` (at most a day) for another holder, even across a leader change. Outcomes such as
-    /// `in_progress` and `lease_lost` are returned as `Ok`. A response means that a majority of the
-    /// nodes has the command on disk, or that the command changed nothing.
+    /// Sends one low-level command, and returns the cluster's response. An acquire of one record
+    /// waits up to `wait` (at most a day) for another holder, even across a leader change. Outcomes
+    /// such as `in_progress` and `lease_lost` are returned as `Ok`. A response means that a
+    /// majority of the nodes has the command on disk, or that the command changed nothing.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.

@@ -42,14 +42,16 @@ pub struct Config {
     pub record_for: Duration,
     /// The time limits for connecting to a node and for its handshake: 1 s each by default.
     pub dial: DialTimeouts,
-    /// The exponential backoff between the retries of a call: from 10 ms up to 500 ms by default.
+    /// The exponential backoff between the retries of a call: from 10 ms up to 500 ms by default,
+    /// plus jitter.
     pub retry: Retry,
     /// The default display name of lease holders, such as a host, pod or worker.
     pub holder: Holder,
     /// The TLS settings. With `None`, connections are not encrypted unless an endpoint starts with
     /// `https://`.
     pub tls: Option<ClientTls>,
-    /// The credential, `tnr_…`. A secured cluster needs one. It is refused without `tls`.
+    /// The credential, `tnr_…`. A secured cluster needs one. It is refused unless `tls` is set or
+    /// an endpoint starts with `https://`.
     pub credential: Option<Secret>,
     /// A file with the credential, which is read again when it changes: see
     /// [`ClientBuilder::credential_file`](crate::ClientBuilder::credential_file). If `credential`
@@ -66,9 +68,11 @@ pub struct Config {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retry {
-    /// The delay before the first retry: 10 ms by default, and at least 1 ms.
+    /// The delay before the first retry: 10 ms by default, and at least 1 ms. Jitter adds up to
+    /// 100%.
     pub pause_min: Duration,
-    /// The maximum delay between two retries: 500 ms by default.
+    /// The delay between retries at which the backoff stops growing: 500 ms by default. Jitter adds
+    /// up to 100%, and a node can ask for a longer delay.
     pub pause_max: Duration,
 }
 

@@ -18,8 +18,8 @@ pub enum CallError {
     /// [`Refusal::StorageFull`] or [`Refusal::QuotaExceeded`].
     #[error("refused")]
     Refused(#[source] Refusal),
-    /// The command may have committed, or may still commit. It is safe to send it again with the
-    /// same attempt or token.
+    /// The command may have committed, or may still commit. A command with an attempt ID or a token
+    /// is safe to send again unchanged. Repeating an erase could delete a later run's result.
     #[error("the outcome is unknown")]
     Unknown {
         /// The response to a retry, if there was one. It does not tell whether an earlier try
@@ -29,8 +29,8 @@ pub enum CallError {
         #[source]
         last: Option<Obstacle>,
     },
-    /// No node accepted the command before the deadline. No record changed, and the call can be
-    /// retried.
+    /// No node accepted the command, or answered the read, before the client gave up. No record
+    /// changed, and the call can be retried.
     #[error("no node accepted the request before the deadline")]
     Unavailable {
         /// Why the last try failed.

@@ -29,11 +29,12 @@ pub enum AcquireOutcome {
         /// The previous holder, if this acquire took over its expired or abandoned lease.
         took_over: Option<TookOver>,
     },
-    /// The action has run before, and must not run again. Contains the stored result.
+    /// The action has run before, and must not run again. Contains the stored result, if any.
     Replay(Replay),
     /// Another attempt holds the record.
     InProgress {
-        /// What is left of the holder's lease, in milliseconds.
+        /// What is left of the holder's lease, in milliseconds. Zero means that the lease has
+        /// expired in a manual scope, where an operator must resolve it.
         retry_after_ms: u64,
         /// The name of the holder.
         holder: Holder,
@@ -93,7 +94,8 @@ impl AcquireOutcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CompleteOutcome {
-    /// The result is stored, and duplicates now get it.
+    /// The record is now complete. Duplicates get the result, unless it exceeded the cluster's
+    /// maximum result size for the scope.
     Completed(Completion),
     /// The record was already completed with this token. Its first result and timestamps are
     /// unchanged.
@@ -148,7 +150,7 @@ pub enum AcquireAllOutcome {
         /// expired lease. Always false from nodes that do not support `abandon`.
         manual: bool,
     },
-    /// The action has run before, and must not run again. Contains the stored result.
+    /// The action has run before, and must not run again. Contains the stored result, if any.
     Replay(Replay),
     /// One of the records cannot be acquired, and so none was.
     Blocked {
@@ -321,7 +323,7 @@ impl Client {
     }
 
     /// Ends a lease by deleting its record, without a result. The next caller can acquire the key
-    /// immediately.
+    /// immediately. If the token no longer holds the record, nothing changes.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
@@ -359,8 +361,8 @@ impl Client {
     }
 
     /// Ends a lease and keeps the record, as if its holder had died. The next caller sees
-    /// `may_have_run`; in a manual scope it waits for an operator. The token can still complete or
-    /// release the record.
+    /// `may_have_run`; in a manual scope it waits for an operator. Until a takeover, the token can
+    /// still complete or release the record.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
@@ -457,8 +459,9 @@ impl Client {
         Ok((outcome, at))
     }
 
-    /// Deletes a record, so that its action may run again. After an unknown outcome it is not sent
-    /// again, because a second erase could delete the result of a later run.
+    /// Deletes a record, so that its action may run again. A record in progress is deleted only if
+    /// `erase.in_progress` is set. After an unknown outcome the command is not sent again, because
+    /// a second erase could delete the result of a later run.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.

@@ -32,7 +32,7 @@ pub trait BootTime: Debug + Send + Sync {
     fn sleep_until(&self, moment: Duration) -> Sleep;
     /// A cheaper [`BootTime::sleep_until`], for thousands of sleeps at once. It may return too
     /// early, or late after a suspension, so the caller must check the clock. Outside of a tokio
-    /// runtime it never returns.
+    /// runtime it may never return.
     fn sleep_about_until(&self, moment: Duration) -> Sleep {
         self.sleep_until(moment)
     }

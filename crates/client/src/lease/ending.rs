@@ -6,20 +6,23 @@
 
 use crate::lease::held::Grant;
 
-/// What happens to the record after its action has failed.
+/// What happens to the record after its action has failed. A lease that is lost, or whose action
+/// called `keep`, is left to expire whatever you choose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum OnError {
-    /// The record is released, and the next caller runs the action at once. This is right if the
-    /// action had no effect.
+    /// The record is deleted, and the next caller runs the action at once. This is right if the
+    /// action had no effect. It does not apply after `keep`, a lost lease, or a SQL transaction
+    /// that may have committed a receipt.
     #[default]
     Release,
-    /// Heartbeats stop and the lease expires. The next caller then takes over, and sees
-    /// `may_have_run`. Use this if the side effect may still happen, for example after a payment
-    /// request has timed out.
+    /// Heartbeats stop and the lease expires. The next caller then takes over and sees
+    /// `may_have_run` or, in a manual scope, waits for an operator. Use this if the side effect may
+    /// still happen, for example after a payment request has timed out.
     Keep,
-    /// The lease ends at once, and the next caller takes over and sees `may_have_run`. This is
-    /// right if the action may have had its effect, and nothing of it is still under way.
+    /// The lease ends at once. The next caller takes over and sees `may_have_run` or, in a manual
+    /// scope, waits for an operator. This is right if the action may have had its effect, and
+    /// nothing of it is still under way.
     Abandon,
 }
 
@@ -38,7 +41,8 @@ pub enum OnError {
 /// [`LeaseHandle::keep`](crate::LeaseHandle::keep), is left to expire ("keep" in the table) for
 /// every cause but `Released`. After a receipt (the row that records a committed transaction), only
 /// `Released` releases, and the other releases of the table abandon. The same holds after
-/// `max_hold`, which does not count as a loss here.
+/// `max_hold`, which does not count as a loss here. For a lock outside a manual scope, `Failed` and
+/// `CutOff` count as `Chosen(OnError::Release)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
@@ -49,8 +53,8 @@ pub enum Cause {
     /// The action failed, and the given policy decides whether the lease is released, abandoned or
     /// left to expire.
     Chosen(OnError),
-    /// The action was cancelled, timed out or interrupted, and has stopped. The lease is abandoned,
-    /// so the next holder sees `may_have_run`.
+    /// The action was cancelled, timed out or interrupted, and has stopped. The record stays, so
+    /// the next holder sees `may_have_run`. A lock outside a manual scope is released instead.
     CutOff,
     /// The action may still be running, or its side effect may still happen. The lease is left to
     /// expire.

@@ -29,7 +29,7 @@ const CONFIRMATIONS: usize = 3;
 /// guard that is dropped ends its lease in the background, as after an action that has failed
 /// ([`Cause::Failed`]): the record is deleted, unless for example an earlier attempt may have run
 /// or the scope is manual. [`Lease::end_on_drop`] changes that. After [`Lease::complete`] was
-/// called, a drop changes nothing: the result is recorded.
+/// called, a drop changes nothing: the client keeps trying to record the result.
 ///
 /// [`Lease::lost`], [`Lease::is_lost`] and [`Lease::why_lost`] tell whether the record is lost to
 /// the guard. The threads and tasks of the action use a [`LeaseHandle`]. It also tells when the
@@ -377,7 +377,8 @@ impl Lease {
     }
 
     /// Ends the lease of an action that had no side effect ([`Cause::NotBegun`]). The record is
-    /// deleted unless an earlier attempt may have run. If the request fails, the lease expires.
+    /// deleted, unless an earlier attempt may have run or another exception of [`Cause`] applies,
+    /// such as `keep`. A failed request is not reported: at worst, the lease expires.
     ///
     /// # Dropping
     /// The lease is still ended, in the background.
@@ -387,14 +388,15 @@ impl Lease {
 
     /// Ends the lease immediately but keeps the record, so that the next holder sees `may_have_run`
     /// ([`Cause::CutOff`]). Use this if the action has stopped and may have had its side effect. A
-    /// lease that is lost, or whose action called `keep`, is left to expire instead. See
-    /// [`Lease::end`].
+    /// lease that is lost, or whose action called `keep`, is left to expire instead, and a lock
+    /// outside a manual scope is released. See [`Lease::end`].
     pub fn abandon(self) -> impl Future<Output = Result<Ending, CallError>> + Send + use<> {
         self.end(Cause::CutOff)
     }
 
-    /// Deletes the record, and with it any trace of an earlier run ([`Cause::Released`]). Another
-    /// caller may run the action at once. Handles report [`Lost::Ended`] before anything is sent.
+    /// Deletes the record, and with it any trace of an earlier run ([`Cause::Released`]), unless
+    /// the record is complete or was taken over. Another caller may then run the action at once.
+    /// Handles report [`Lost::Ended`] before anything is sent.
     ///
     /// # Errors
     /// [`CallError`]. Without an answer, it is retried in the background for the time of one lease.

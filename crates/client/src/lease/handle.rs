@@ -100,8 +100,9 @@ impl LeaseHandle {
     }
 
     /// Whether an earlier attempt may have run the action. If true, check for its side effect
-    /// before you repeat it. This is true after a takeover ([`LeaseHandle::took_over`]), and when
-    /// the same attempt ID resumed its lease after a crash or a lost response.
+    /// before you repeat it. This is true after a takeover ([`LeaseHandle::took_over`]) or
+    /// `Client::adopt`, and when the same attempt ID resumed its lease after a crash or a lost
+    /// response.
     #[must_use]
     pub fn may_have_run(&self) -> bool {
         self.held.grant.may_have_run()
@@ -110,7 +111,7 @@ impl LeaseHandle {
     /// Marks the action's side effect as possible. Call it before a request whose response could be
     /// lost. If the action then ends without a result, its lease is left to expire instead of being
     /// released, and the next holder sees [`LeaseHandle::may_have_run`]. A result is still stored
-    /// as usual.
+    /// as usual, and an explicit `release` still deletes the record.
     pub fn keep(&self) {
         self.held.keep();
     }

@@ -19,8 +19,8 @@ pub enum Lost {
     /// The cluster has answered that the fencing token is stale.
     #[error("lease lost: stale fencing token")]
     Taken(LeaseLost),
-    /// No heartbeat succeeded in time. The token may still hold the record, but soon another caller
-    /// can steal it.
+    /// No heartbeat succeeded in time. The token may still hold the record, but outside a manual
+    /// scope another caller can soon take over.
     #[error("no heartbeat succeeded before the lease's deadline")]
     Expired,
     /// The runtime that sent the heartbeats has ended. This can happen only if heartbeats do not
@@ -28,8 +28,8 @@ pub enum Lost {
     /// [`crate::ClientBuilder::clock`]), or if the thread could not be started.
     #[error("heartbeats stopped with their runtime")]
     Stopped,
-    /// The holder has completed, released or abandoned the record, or is about to. Only a
-    /// [`crate::LeaseHandle`] reports this.
+    /// The holder has completed, released or abandoned the record, is about to, or has left the
+    /// lease to expire. Only a [`crate::LeaseHandle`] reports this.
     #[error("the holder has ended the lease")]
     Ended,
     /// The lease was held for longer than its `max_hold`, so its heartbeats have stopped.

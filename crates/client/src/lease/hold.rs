@@ -32,7 +32,7 @@ pub enum CompleteError {
     LeaseLost(LeaseLost),
     /// The request to store the result was refused, or got no response before the call's deadline.
     /// After `Unknown`, the result may already be stored. The client keeps trying to store it in
-    /// the background.
+    /// the background until `record_for` has passed.
     #[error("the completion was not acknowledged")]
     Call(#[source] Box<CallError>),
     /// A SQL transaction under this lease is not known to have committed its receipt (the row with

@@ -55,8 +55,9 @@ impl Holders {
     /// for a change. It may skip a short-lived holder.
     ///
     /// # Errors
-    /// [`CallError`], if the cluster is unreachable for 10 s plus the client's timeout. The last holder
-    /// may be stale then, so the next call returns the current holder without a wait.
+    /// [`CallError`], if the request is refused, or the cluster is unreachable for the client's
+    /// timeout plus up to 10 s. The last holder may be stale then, so the next call returns the
+    /// current holder without a wait.
     ///
     /// # Dropping
     /// Dropping the future changes nothing, and the method can be called again.

@@ -93,7 +93,7 @@ impl<I, P> OnceMany<I, P> {
     }
 
     /// Fails an item whose result does not decode to the same data, instead of logging a warning.
-    /// See [`Once::strict`](crate::Once::strict).
+    /// Its record is still completed, without a result. See [`Once::strict`](crate::Once::strict).
     pub fn strict(mut self) -> Self {
         self.is_strict = true;
         self

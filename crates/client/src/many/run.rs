@@ -14,9 +14,9 @@ use crate::many::request::OnceMany;
 use crate::once::policy::ErrorPolicy;
 
 impl<I, P> OnceMany<I, P> {
-    /// Runs the action for each item whose key is new, and returns one outcome per item. Duplicates
-    /// get their stored result. An error in one item does not stop the others. A panic stops the
-    /// batch, and is propagated.
+    /// Runs the action for each item whose lease this call acquires, and returns one outcome per
+    /// item. Completed items get their stored result, and items that another caller holds fail. An
+    /// error in one item does not stop the others. A panic stops the batch, and is propagated.
     ///
     /// # Dropping
     /// Running actions are dropped. Values that they have returned are still stored.
@@ -52,10 +52,10 @@ impl<I, P> OnceMany<I, P> {
         progress.finish().await
     }
 
-    /// Calls the action once with all the items whose keys are new, if there are any. The action
-    /// must return one result per item, in the same order. If the action fails, all its leases are
-    /// abandoned, unless [`OnceMany::on_error`] says otherwise. If any of the leases is lost, the
-    /// action's future is dropped.
+    /// Calls the action once with all the items whose leases this call acquires, if there are any.
+    /// The action must return one result per item, in the same order. If the action fails, all its
+    /// leases are abandoned, unless [`OnceMany::on_error`] says otherwise. If any of the leases is
+    /// lost, the action's future is dropped.
     ///
     /// # Dropping
     /// Running actions are dropped. Values that they have returned are still stored.

@@ -15,12 +15,14 @@ use crate::value::codec::CodecError;
 /// When to retry after another holder's open transaction, whose end is not known.
 const RECEIPT_RETRY_MS: u64 = 1000;
 
-/// Why [`crate::Once::run`] failed. Each variant says whether the action did not run in this call,
+/// Why [`crate::Once::run`] failed. Depending on the variant, the action did not run in this call,
 /// ran partly, or ran to completion.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OnceError<T, E> {
-    /// Not run: the caller got neither a lease nor a result.
+    /// The caller got neither a lease nor a result, so the action did not run. The exception is an
+    /// action with a SQL receipt: it has started if the receipt found the fingerprint mismatch, or
+    /// another holder's open transaction.
     #[error("not run: no lease and no result")]
     Lease(#[source] LeaseError),
     /// The action ran in an earlier call, but its stored result is missing or cannot be decoded as
@@ -43,15 +45,16 @@ pub enum OnceError<T, E> {
     #[error("the action was stopped: its lease was lost")]
     LeaseLost(#[source] Lost),
 
-    /// The action ran, but its result exceeds the size limit and is not stored. The lease is still
-    /// held: store a smaller result with [`Lease::complete`]. If you drop the lease or close the
-    /// client first, the record is completed without a result ([`NotKept`]), so the action does not
-    /// run again.
+    /// The action ran, but its result exceeds the size limit and is not stored. After `once`, the
+    /// lease is still held: store a smaller result with [`Lease::complete`]. If you drop the lease
+    /// or close the client first, the record is completed without a result ([`NotKept`]), so the
+    /// action does not run again. `once_many` has already completed the record in that way.
     #[error("run, not recorded: the result has {size} bytes, the limit is {limit}")]
     TooLarge {
         /// The value that the action returned.
         value: T,
-        /// The lease, which is still held. Use it to record a smaller result.
+        /// The lease. After `once` it is still held: use it to record a smaller result. After
+        /// `once_many` its record is already complete.
         lease: Lease,
         /// The maximum result size, in bytes.
         limit: usize,
@@ -83,8 +86,8 @@ pub enum OnceError<T, E> {
         source: CodecError,
     },
     /// The action returned although one of its SQL transactions was not known to have committed its
-    /// receipt (the row with its result). The result is not stored, and the lease is abandoned. A
-    /// fingerprint mismatch and another holder's open transaction are reported as
+    /// receipt (the row with its result). The result is not stored, and the next holder sees
+    /// `may_have_run`. A fingerprint mismatch and another holder's open transaction are reported as
     /// [`OnceError::Lease`] instead.
     #[error("not recorded: a receipt has not committed")]
     Receipt(#[source] Blocked),

@@ -12,7 +12,7 @@ use crate::lease::guard::Lease;
 pub enum Leased<L = Lease> {
     /// The caller holds the record. It must run the action and complete the record.
     Held(L),
-    /// The action has run before, and must not run again. Contains the stored result.
+    /// The action has run before, and must not run again. Contains the stored result, if any.
     Replay(Replay),
 }
 
@@ -20,7 +20,7 @@ pub enum Leased<L = Lease> {
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaseError {
-    /// A name or a duration is not valid. Nothing was sent.
+    /// An argument, such as the key or a duration, is not valid. Nothing was sent.
     #[error("the request is not valid")]
     Invalid(#[from] Invalid),
     /// Another attempt still holds the record after the wait. See also [`LeaseError::is_expired`].
@@ -28,7 +28,8 @@ pub enum LeaseError {
     /// empty, and `token` is the caller's own.
     #[error("{}", in_progress(*.retry_after_ms, *.token))]
     InProgress {
-        /// What is left of the holder's lease, in milliseconds.
+        /// What is left of the holder's lease, in milliseconds. Zero means that the lease has
+        /// expired in a manual scope, where an operator must resolve it.
         retry_after_ms: u64,
         /// The name of the holder.
         holder: Holder,
@@ -54,7 +55,8 @@ pub enum LeaseError {
     /// record may be held for one lease instead.
     #[error("no response to the acquire")]
     Call(#[source] Box<CallError>),
-    /// The record was acquired, but so late that nothing is left of the lease.
+    /// The record was acquired, but the cluster responded too slowly for the lease to be used
+    /// safely.
     #[error("the lease was granted too late to use, and will expire")]
     TooSlow,
     /// [`Client::shutdown`](crate::Client::shutdown) was called. Nothing was sent.

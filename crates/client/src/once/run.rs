@@ -46,7 +46,8 @@ pub struct Once<P = OnError> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Done<T> {
     /// This call ran the action. Its result is stored or, with [`Once::return_early`], is being
-    /// stored. A result that would replay as different data is not stored: see [`Once::strict`].
+    /// stored. A result is not stored if it would replay as different data ([`Once::strict`]), or
+    /// exceeds its scope's maximum size ([`Event::OversizedResult`]).
     Ran(T),
     /// Another call ran the action. Contains the stored result.
     Replayed(T),
@@ -71,8 +72,9 @@ impl Client {
     /// Runs an action once for a key, no matter how many callers ask for it. The defaults are a
     /// lease of 30 s, a ttl of 24 h, the client's holder, JSON, and no wait: while another caller
     /// runs the action, the call ends with [`LeaseError::InProgress`]. With a [`Once::wait`] it
-    /// gets the result instead. If the wait is longer than the lease, it also outlasts a caller
-    /// that has died. After an error, or if its caller dies, a later call can run the action again.
+    /// gets the result instead. If the wait is longer than the lease, it also takes over from a
+    /// caller that has died, except in a manual scope. After an error, or if its caller dies, a
+    /// later call can run the action again.
     ///
     /// Only one caller holds the lease at a time, and only one result is stored. The action can
     /// still run twice, even concurrently, if its holder dies or is paused for longer than the
@@ -118,9 +120,9 @@ impl Client {
 }
 
 impl<P> Once<P> {
-    /// How long the lease lasts without a heartbeat, and so how long other callers must wait after
-    /// a holder has crashed. The lease does not limit how long the action may take. See
-    /// [`LeaseRequest::lease`].
+    /// How long the lease lasts without a heartbeat: 30 s by default. Outside a manual scope, other
+    /// callers wait up to this long after a holder has crashed. The lease does not limit how long
+    /// the action may take. See [`LeaseRequest::lease`].
     pub fn lease(mut self, lease: Duration) -> Self {
         self.request = self.request.lease(lease);
         self
@@ -168,8 +170,9 @@ impl<P> Once<P> {
         self
     }
 
-    /// The maximum time that the action may run. After that, the action is stopped and the call
-    /// fails with [`OnceError::LeaseLost`]. By default there is no limit. See
+    /// The maximum time that the action may run. After that, heartbeats stop, an async action is
+    /// dropped, and the call fails with [`OnceError::LeaseLost`]. Blocking code keeps running, and
+    /// its result is stored unless another caller has taken over. By default there is no limit. See
     /// [`LeaseRequest::max_hold`].
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.request = self.request.max_hold(limit);
@@ -223,9 +226,8 @@ impl<P> Once<P> {
 
     /// Decides how the lease ends if the action fails: pass an [`OnError`], or a closure that
     /// decides per error. By default the lease is released and the next caller runs the action
-    /// immediately, unless an earlier holder may have run it or the scope is manual
-    /// ([`Cause::Failed`](crate::Cause)). Change the default if an error can leave the outcome
-    /// unknown, such as a payment timeout.
+    /// immediately. [`Cause`] lists the exceptions, such as a takeover, `keep` or a manual scope.
+    /// Change the default if an error can leave the outcome unknown, such as a payment timeout.
     pub fn on_error<Q>(self, policy: Q) -> Once<Q> {
         let Self { request, codec, is_strict, returns_early, record_within, .. } = self;
         Once {
@@ -241,9 +243,8 @@ impl<P> Once<P> {
     /// Runs the action, or gets the result of an earlier run.
     ///
     /// If the lease is lost, the action's future is dropped. If the action returns an error or
-    /// panics, its lease ends as [`Once::on_error`] says. A panic is then resumed.
-    /// If the action returns a value,
-    /// this value is recorded, and the record is never released after that.
+    /// panics, its lease ends as [`Once::on_error`] says. A panic is then resumed. If the action
+    /// returns a value, the client tries to record the value, and never releases the record.
     ///
     /// # Errors
     /// [`OnceError`], which says whether the action ran here.

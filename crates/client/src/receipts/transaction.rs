@@ -130,7 +130,8 @@ impl Receipt {
 
     /// How long to wait for another holder's open transaction for the same key and step: 5 s by
     /// default, at most 24 h. The call then fails with `Blocked::InProgress`. It does not limit the
-    /// statements of your callback.
+    /// statements of your callback. MariaDB rounds the wait up to whole seconds, and MySQL uses its
+    /// own `innodb_lock_wait_timeout` instead.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
