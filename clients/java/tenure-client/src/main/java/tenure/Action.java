@@ -21,8 +21,9 @@ public interface Action<T, X extends Throwable> {
   }
 
   /**
-   * Your code that {@code onceMany} runs for one item that has not been processed before. The
-   * action receives the item and its lease, and returns the result to store for that item.
+   * Your code that {@code onceMany} runs for one item whose key has not completed, and is not held
+   * by another caller. The action receives the item and its lease, and returns the result to store
+   * for that item.
    */
   @FunctionalInterface
   interface ForItem<I, T> {
@@ -30,9 +31,9 @@ public interface Action<T, X extends Throwable> {
   }
 
   /**
-   * Your code that {@code onceTogether} runs one time for all items that have not been processed
-   * before, such as a bulk insert. The action receives the items and their leases, and returns one
-   * result per item in the same order, or null to complete all the keys without results.
+   * Your code that {@code onceTogether} runs one time for all items whose leases it has acquired,
+   * such as a bulk insert. The action receives the items and their leases, and returns one result
+   * per item in the same order, or null to complete all the keys without results.
    */
   @FunctionalInterface
   interface ForAll<I, T> {

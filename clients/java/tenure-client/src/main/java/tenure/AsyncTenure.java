@@ -36,7 +36,7 @@ public final class AsyncTenure {
    * stores the value of its {@code CompletionStage} with {@code codec}. Later calls with that key
    * get the stored value. While another call is running the action, the future fails with {@link
    * InProgressException}, unless {@link Options#waitUpTo} is set. If the action fails or its
-   * process dies, nothing is stored, and a later call runs it again.
+   * process dies, nothing is stored, and a later call can run it again.
    */
   public <T> CompletableFuture<Outcome<T>> once(
       Name name,
@@ -78,7 +78,7 @@ public final class AsyncTenure {
    * Runs an asynchronous action unless it has already completed for the key {@code name}, and
    * stores the value of its {@code CompletionStage} as JSON for 24 hours. Later calls with that key
    * get the stored value. While another call is running the action, the future fails with {@link
-   * InProgressException}. If the action fails or its process dies, a later call runs it again.
+   * InProgressException}. If the action fails or its process dies, a later call can run it again.
    */
   public <T> CompletableFuture<Outcome<T>> once(
       Name name, Class<T> type, Action<? extends CompletionStage<T>, Exception> action) {
@@ -86,9 +86,9 @@ public final class AsyncTenure {
   }
 
   /**
-   * Deduplicates a batch: runs an asynchronous action for each item whose key has not completed
-   * before, and stores each result. The actions run one after another, and a failure affects only
-   * its own item. The future has one outcome per item, in order.
+   * Deduplicates a batch: runs an asynchronous action for each item whose key is neither completed
+   * nor held by another caller, and stores each result. The actions run one after another, and a
+   * failure affects only its own item. The future has one outcome per item, in order.
    */
   public <I, T> CompletableFuture<Outcomes<T>> onceMany(
       Items<I> items,
@@ -101,9 +101,10 @@ public final class AsyncTenure {
 
   /**
    * Deduplicates a batch with one asynchronous action, such as a bulk insert, for all items whose
-   * keys have not completed before. The future has one outcome per item, in order. If the action
-   * fails, the future still succeeds: each of the action's items has that error, and its lease is
-   * abandoned, so a retry runs it again with {@code mayHaveRun()} true.
+   * keys are neither completed nor held by another caller. The future has one outcome per item, in
+   * order. If the action fails, the future still succeeds: each of the action's items has that
+   * error, and its record stays regardless of {@link Options#onError}, so the next holder sees
+   * {@code mayHaveRun()} as true.
    */
   public <I, T> CompletableFuture<Outcomes<T>> onceTogether(
       Items<I> items,
@@ -156,9 +157,10 @@ public final class AsyncTenure {
 
   /**
    * Waits for the distributed lock {@code name} in FIFO order, runs {@code block}, and releases the
-   * lock when the block's {@code CompletionStage} completes. Losing the lock does not stop the
-   * block, so watch {@link HeldLock#lost}. The future fails with {@link LeaseLostException} if the
-   * lock was lost, and with {@link InProgressException} after {@link LockOptions#timeout}.
+   * lock when the block's {@code CompletionStage} completes. Under the manual takeover policy, a
+   * failure leaves the lock for an operator. Losing the lock does not stop the block, so watch
+   * {@link HeldLock#lost}. The future fails with {@link LeaseLostException} if the lock was lost,
+   * and with {@link InProgressException} after {@link LockOptions#timeout}.
    */
   public <T> CompletableFuture<T> lock(
       Name name,
@@ -173,9 +175,10 @@ public final class AsyncTenure {
 
   /**
    * Watches who holds the lock {@code name}, as for leader election. The listener receives the
-   * current holder, or empty if the lock is free, and then each change, one call at a time. The
-   * future never succeeds: cancel it to stop watching. It fails if the cluster is unreachable. On a
-   * semaphore, only slot 0 is watched.
+   * current holder, or empty if the lock is free, and then the changes, one call at a time. A
+   * short-lived holder may be skipped. The future never succeeds: cancel it to stop watching. It
+   * fails if a request fails, as in an outage, or if the listener throws. On a semaphore, only slot
+   * 0 is watched.
    */
   public CompletableFuture<Void> holders(Name name, Consumer<Optional<LockHolder>> listener) {
     return new HolderWatch(cluster, name).forEach(requireNonNull(listener, "listener"));
@@ -194,7 +197,8 @@ public final class AsyncTenure {
   /**
    * Stores {@code payload}, which may be null, as the result of the key {@code name}, and ends its
    * lease. Duplicates then get that result. {@code token} is the fencing token from {@code
-   * acquire}. The future fails with {@link LeaseLostException} if another caller has taken over.
+   * acquire}. The future fails with {@link LeaseLostException} if the token is stale, as after a
+   * takeover.
    */
   public CompletableFuture<Completed> complete(
       Name name, long token, Payload payload, Options options) {
@@ -206,7 +210,7 @@ public final class AsyncTenure {
   /**
    * Renews the lease of the key {@code name}, so that it lasts at least {@code lease} from now.
    * {@code token} is the fencing token from {@code acquire}. The future fails with {@link
-   * LeaseLostException} if another caller has taken over.
+   * LeaseLostException} if the token is stale, as after a takeover.
    */
   public CompletableFuture<Extended> extend(
       Name name, long token, Duration lease, Options options) {
@@ -222,7 +226,8 @@ public final class AsyncTenure {
   /**
    * Gives up the lease of the key {@code name}, and deletes its record. The next caller runs the
    * action with {@code mayHaveRun()} false. {@code token} is the fencing token from {@code
-   * acquire}. The future fails with {@link LeaseLostException} if another caller has taken over.
+   * acquire}. The future fails with {@link LeaseLostException} if the token is stale, as after a
+   * takeover.
    */
   public CompletableFuture<Void> release(Name name, long token, Options options) {
     return send(
@@ -234,8 +239,8 @@ public final class AsyncTenure {
    * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
    * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
    * token} is the fencing token from {@code acquire}. The future fails with {@link
-   * LeaseLostException} if another caller has taken over. Under the manual takeover policy, an
-   * operator must resolve the record first.
+   * LeaseLostException} if the token is stale, as after a takeover. Under the manual takeover
+   * policy, the next caller waits for an operator instead.
    */
   public CompletableFuture<Void> abandon(Name name, long token, Options options) {
     return send(
@@ -299,8 +304,8 @@ public final class AsyncTenure {
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
    * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}. Under the manual takeover policy, an operator must resolve the record
-   * first.
+   * from {@code acquireAll}. Under the manual takeover policy, the next caller waits for an
+   * operator instead.
    */
   public CompletableFuture<Void> abandonAll(List<Name> names, long token, Options options) {
     return send(

@@ -15,7 +15,8 @@ import java.util.concurrent.TimeoutException;
 /**
  * The reason why an action stopped without storing a result. From this reason, {@link
  * Lease#end(Cause)} decides whether to delete the record, expire the lease now, or let the lease
- * run out.
+ * run out. A lease that has expired, or on which {@link Lease#keep} was called, runs out whatever
+ * the reason.
  */
 public enum Cause {
   /**
@@ -34,7 +35,8 @@ public enum Cause {
   FAILED,
   /**
    * The action was interrupted or timed out, and has stopped, perhaps halfway. The lease is expired
-   * at once, and the next holder sees {@code mayHaveRun()} as true.
+   * at once, unless {@link Lease#keep} was called, and the next holder sees {@code mayHaveRun()} as
+   * true.
    */
   CUT_OFF,
   /**
@@ -44,8 +46,8 @@ public enum Cause {
   UNSURE,
   /**
    * The caller finished normally without storing a result, as at the end of a lock's block. The
-   * record is deleted, so the key can be used again. A lease that has used a SQL receipt is
-   * abandoned instead.
+   * record is deleted, so the key can be used again. After {@link Lease#keep}, a lost lease or a
+   * SQL receipt, the record stays instead.
    */
   LEFT;
 

@@ -1,8 +1,8 @@
 package tenure;
 
 /**
- * The response to a successful complete: the key's result is stored on disk by a majority of the
- * nodes. Times are milliseconds on the cluster's clock, which can lag behind Unix time.
+ * The response to a successful complete: the key's completed record is stored on disk by a majority
+ * of the nodes. Times are milliseconds on the cluster's clock, which can lag behind Unix time.
  *
  * @param token the fencing token of the lease that completed the key
  * @param completedMs when the key was completed

@@ -19,7 +19,8 @@ public final class HeldLock {
 
   /**
    * Your code that runs while a distributed lock is held, and returns nothing. Its exceptions reach
-   * the caller of {@code lock} unchanged.
+   * the caller of {@code lock} unchanged, but an interrupt for a lost lock becomes {@link
+   * LeaseLostException}.
    */
   @FunctionalInterface
   public interface Block<X extends Throwable> {
@@ -74,7 +75,7 @@ public final class HeldLock {
     return lease.isLost();
   }
 
-  /** Throws a {@link LeaseLostException} if the lock is lost, or its block has ended. */
+  /** Throws a {@link LeaseLostException} if the lock is lost, released or abandoned. */
   public void check() {
     lease.check();
   }
@@ -90,8 +91,8 @@ public final class HeldLock {
 
   /**
    * Prevents the release of the lock when the block ends. The lock is then no longer renewed, and
-   * stays held until its lease expires. Call this method if work that the block started may still
-   * be running.
+   * stays held until its lease expires or, under the manual takeover policy, until an operator
+   * resolves it. Call this method if work that the block started may still be running.
    */
   public void keep() {
     lease.keep();

@@ -4,7 +4,9 @@ import java.time.Duration;
 
 /**
  * Thrown if another caller holds the key's lease or the lock, and still does when the allowed wait
- * is over. This call did not run its action. Retry later.
+ * is over. This call did not run its action or, if a SQL receipt was locked, the body of its
+ * transaction. Retry later; if {@link InProgress#expired} is true, an operator must resolve the key
+ * first.
  */
 public final class InProgressException extends TenureException {
   private static final long serialVersionUID = 1;
@@ -28,7 +30,10 @@ public final class InProgressException extends TenureException {
         held, "another transaction is writing this key's receipt", cause);
   }
 
-  /** Returns who holds the key's lease, and the time until that lease expires. */
+  /**
+   * Returns who holds the key's lease, and the time until that lease expires. If a SQL receipt was
+   * locked, the holder is unknown: its name is empty, its token is 0, and the time is 1 second.
+   */
   public InProgress inProgress() {
     return inProgress;
   }

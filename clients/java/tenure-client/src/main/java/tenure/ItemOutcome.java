@@ -28,8 +28,8 @@ public record ItemOutcome<T>(Status status, T value, Optional<Throwable> error) 
      */
     REPLAYED,
     /**
-     * Another caller is processing the item's key, so its action did not run here. Retry the item
-     * later.
+     * Another caller holds the item's key, so its action did not run here; or holds its SQL
+     * receipt, so the body of its transaction did not run. Retry the item later.
      */
     IN_PROGRESS,
     /** The item's action threw an exception, or could not start. The outcome's error says why. */

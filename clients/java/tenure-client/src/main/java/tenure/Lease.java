@@ -81,7 +81,8 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Returns the fencing token, a number that is larger for each later holder of this key. Send it
-   * with your writes, so that the receiver can reject those of an earlier holder.
+   * with your writes, so that the receiver can reject those of an earlier holder. A {@linkplain
+   * #isFallback fallback lease} has no token, and throws {@link UnavailableException}.
    */
   public long token() {
     return acquired().token();
@@ -89,7 +90,8 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Returns the cluster's response that granted this lease, with its fencing token, attempt ID and
-   * original expiry time.
+   * original expiry time. A {@linkplain #isFallback fallback lease} throws {@link
+   * UnavailableException}.
    */
   public Acquired acquired() {
     if (isFallback()) {
@@ -147,9 +149,9 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Declares that the action may have had its side effect. If the action then ends without a
-   * result, the key is not freed: other callers are blocked until the lease expires, and the next
-   * holder sees {@link #mayHaveRun} as true. You can still store a result, or free the key with
-   * {@link #release}.
+   * result, the key is not freed: other callers are blocked until the lease expires or, under the
+   * manual takeover policy, until an operator resolves it. The next holder sees {@link #mayHaveRun}
+   * as true. You can still store a result, or free the key with {@link #release}.
    */
   public void keep() {
     holding.apply(LeaseState.Step.KEEP);
@@ -344,7 +346,8 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Gives up the lease and deletes the key's record, even if the action may have had its side
-   * effect. The next caller runs the action with {@code mayHaveRun()} false.
+   * effect. The next caller runs the action with {@code mayHaveRun()} false. Throws {@link
+   * LeaseLostException} if the key is completed or was taken over.
    */
   public void release() {
     await(delete());
@@ -352,7 +355,8 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Gives up the lease and deletes the key's record without blocking, even if the action may have
-   * had its side effect. The next caller runs the action with {@code mayHaveRun()} false.
+   * had its side effect. The next caller runs the action with {@code mayHaveRun()} false. The
+   * future fails with {@link LeaseLostException} if the key is completed or was taken over.
    */
   public CompletableFuture<Void> releaseAsync() {
     return cluster.handOut(delete());
@@ -362,7 +366,7 @@ public final class Lease implements Leased, AutoCloseable {
    * Gives up the lease without storing a result. Depending on {@code cause}, the client deletes the
    * record, expires the lease now, or lets the lease run out. Does nothing if the lease has already
    * ended. An interrupt does not abort this method, and in an outage the client retries in the
-   * background.
+   * background, unless you set {@link Options#attempt}.
    */
   public void end(Cause cause) {
     holding.bounded(finish(cause)).exceptionally(timeout -> null).join();
@@ -371,9 +375,10 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Gives up the lease after the action has thrown {@code error}. After an ordinary exception, the
    * record is deleted by default, so that a retry runs the action again. After an interrupt, a
-   * timeout or an {@link UnsureException}, the record stays instead, and the next holder sees
-   * {@link #mayHaveRun} as true. Does nothing if the lease has already ended. Call this method on
-   * the action's thread, because it checks that thread's interrupt status.
+   * timeout, an {@link UnsureException}, {@link #keep}, a takeover or a SQL receipt, and under the
+   * manual takeover policy, the record stays instead, and the next holder sees {@link #mayHaveRun}
+   * as true. Does nothing if the lease has already ended. Call this method on the action's thread,
+   * because it checks that thread's interrupt status.
    */
   public void end(Throwable error) {
     end(Cause.of(error, Thread.currentThread().isInterrupted()));
@@ -391,8 +396,9 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Ends the lease. A result that is still being stored continues in the background. If the lease
    * is neither completed nor released, the action counts as failed: by default the record is
-   * deleted, so that the next caller runs the action again. If the thread is interrupted, or after
-   * {@link #keep}, the record stays instead, and the next holder sees {@link #mayHaveRun} as true.
+   * deleted, so that the next caller runs the action again. If the thread is interrupted, after
+   * {@link #keep}, a takeover or a SQL receipt, and under the manual takeover policy, the record
+   * stays instead, and the next holder sees {@link #mayHaveRun} as true.
    */
   @Override
   public void close() {

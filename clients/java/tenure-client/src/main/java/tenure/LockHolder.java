@@ -18,8 +18,8 @@ public final class LockHolder {
   }
 
   /**
-   * Returns the display name that the lock's holder gave with {@link LockOptions#holder}, such as
-   * its address, or an empty string.
+   * Returns the display name of the lock's holder: its {@link LockOptions#holder}, such as its
+   * address, or else its client's holder name. The name may be empty.
    */
   public String holder() {
     return holder;

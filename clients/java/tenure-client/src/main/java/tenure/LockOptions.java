@@ -66,8 +66,8 @@ public final class LockOptions {
 
   /**
    * Returns a copy that sets the lock's lease: how long the lock stays held without a renewal, and
-   * so how long others wait after the holder crashes. The client renews the lease while the block
-   * runs. The default is 30 seconds.
+   * so, with automatic takeover, how long others wait after the holder crashes. The client renews
+   * the lease while the block runs. The default is 30 seconds.
    */
   public LockOptions lease(Duration lease) {
     return new LockOptions(options.lease(lease), timeout, limit, holder);

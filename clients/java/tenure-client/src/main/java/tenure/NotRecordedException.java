@@ -4,9 +4,9 @@ package tenure;
  * Thrown if the action ran and returned {@link #value()}, but the cluster has not stored that
  * result, or has not confirmed it yet. The exception's cause says why.
  *
- * <p>After a timeout, the client keeps renewing the lease and retrying the write in the background,
- * and {@link Tenure#close()} waits for that. If the lease was lost, another caller may run the
- * action again.
+ * <p>After a timeout, the client keeps renewing the lease and retrying the write in the background
+ * for up to {@link TenureBuilder#recordWithin}, and {@link Tenure#close()} waits for that. If the
+ * lease was lost, another caller may run the action again.
  */
 public sealed class NotRecordedException extends TenureException
     permits ResultNotEncodableException, ResultTooLargeException {
@@ -37,8 +37,8 @@ public sealed class NotRecordedException extends TenureException
   }
 
   /**
-   * Returns whether the write of the result may have succeeded, or may still succeed. The action
-   * ran in either case.
+   * Returns whether the failed write of the result has an unknown outcome. Even with false, a retry
+   * in the background may still store the result. The action ran in either case.
    */
   @Override
   public final boolean canCommit() {

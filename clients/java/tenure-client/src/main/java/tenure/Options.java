@@ -49,8 +49,9 @@ public final class Options {
 
   /**
    * Returns a copy that sets the lease length: how long the key stays held without a renewal, and
-   * so how long other callers wait after its holder crashes. An action may run longer, because
-   * {@code once} renews the lease. The default is 30 seconds, and the maximum is a day.
+   * so, with automatic takeover, how long other callers wait after its holder crashes. An action
+   * may run longer, because {@code once} renews the lease. The default is 30 seconds, and the
+   * maximum is a day.
    */
   public Options lease(Duration lease) {
     return with(copy -> copy.lease = Time.checked("lease", lease));
@@ -121,9 +122,9 @@ public final class Options {
    * Returns a copy that sets what happens to the key if the action throws. By default, or with
    * null, the record is deleted ({@link Ending#RELEASE}). The default is {@link Ending#ABANDON}
    * instead if an earlier attempt may have run, or if the scope has the manual takeover policy.
-   * This option does not apply after an interrupt, a timeout, an {@link UnsureException}, {@link
-   * Lease#keep} or a lost lease, which never delete the record. A lease that has used a SQL receipt
-   * is abandoned instead of released.
+   * This option does not apply to {@code onceTogether}, or after an interrupt, a timeout, an {@link
+   * UnsureException}, {@link Lease#keep} or a lost lease, which never delete the record. A lease
+   * that has used a SQL receipt is abandoned instead of released.
    */
   public Options onError(Ending onError) {
     return with(copy -> copy.onError = onError);
@@ -153,8 +154,9 @@ public final class Options {
    * stop, the lease counts as lost, and a blocking action is interrupted.
    *
    * <p>Once the action has stopped, the next caller can take over at once; with {@link #onError}
-   * set to {@link Ending#KEEP}, only after the lease expires. A late result is still stored, unless
-   * another caller has taken over.
+   * set to {@link Ending#KEEP}, only after the lease expires; under the manual takeover policy,
+   * only after an operator acts. A late result is still stored, unless another caller has taken
+   * over.
    */
   public Options maxHold(Duration maxHold) {
     if (Time.checked("maxHold", maxHold).isZero()) {
@@ -176,10 +178,10 @@ public final class Options {
 
   /**
    * Returns a copy that sets whether a blocking {@code once} inside a Spring transaction stores its
-   * result only after that transaction commits. After a rollback, the next caller then runs the
-   * action again. Use true if the action writes through the transaction, and false for another side
-   * effect, such as an email. The default is false. Leaving the option unset logs a warning inside
-   * an HTTP request that has a receipt.
+   * result only after that transaction commits. After a rollback, nothing is then stored, and the
+   * action can run again. Use true if the action writes through the transaction, and false for
+   * another side effect, such as an email. The default is false. Leaving the option unset logs a
+   * warning inside an HTTP request that has a receipt.
    */
   public Options join(boolean join) {
     return with(copy -> copy.join = join);

@@ -2,7 +2,7 @@ package tenure;
 
 /**
  * Thrown if a result exceeds the size limit of the cluster or of a gateway, so nothing was stored.
- * The lease is still held, and you can complete it with a smaller payload.
+ * This does not end the lease, so you can complete it with a smaller payload.
  */
 public final class PayloadTooLargeException extends TenureException {
   private static final long serialVersionUID = 1;

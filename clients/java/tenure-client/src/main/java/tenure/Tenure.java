@@ -79,7 +79,7 @@ public final class Tenure implements AutoCloseable {
   /**
    * Runs {@code action} on the calling thread unless it has already completed for the key {@code
    * name}, and stores its result with {@code codec}. Later calls with that key, from any process,
-   * return the stored result.
+   * return the stored result until its TTL ends.
    *
    * <p>The key's lease is renewed while the action runs. If the action throws, the caller gets that
    * exception, nothing is stored, and by default the next call runs the action again. After {@link
@@ -116,9 +116,9 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Runs {@code action} unless it has already completed for the key {@code name}, and stores its
-   * result as JSON. Later calls with that key return the stored result. A call that finds the
-   * action still running throws {@link InProgressException}. If the action throws or its process
-   * dies, a later call runs it again.
+   * result as JSON. Later calls with that key return the stored result until its TTL ends. A call
+   * that finds the action still running after {@link Options#waitUpTo} throws {@link
+   * InProgressException}. If the action throws or its process dies, a later call can run it again.
    */
   public <T, X extends Throwable> Outcome<T> once(
       Name name, Class<T> type, Options options, Action<T, X> action) throws X {
@@ -129,7 +129,7 @@ public final class Tenure implements AutoCloseable {
    * Runs {@code action} unless it has already completed for the key {@code name}, and stores its
    * result as JSON for 24 hours. Later calls with that key return the stored result. A call that
    * finds the action still running throws {@link InProgressException}. If the action throws or its
-   * process dies, a later call runs it again.
+   * process dies, a later call can run it again.
    */
   public <T, X extends Throwable> Outcome<T> once(Name name, Class<T> type, Action<T, X> action)
       throws X {
@@ -138,9 +138,10 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Runs {@code action} unless it has already completed for the key {@code name}. No result is
-   * stored: later calls with that key just skip the action. A call that finds the action still
-   * running throws {@link InProgressException}. If the action throws or its process dies, a later
-   * call runs it again. The action must itself wait for any future that it starts.
+   * stored: until the TTL ends, later calls with that key just skip the action. A call that finds
+   * the action still running after {@link Options#waitUpTo} throws {@link InProgressException}. If
+   * the action throws or its process dies, a later call can run it again. The action must itself
+   * wait for any future that it starts.
    */
   public <X extends Throwable> Outcome<Void> once(
       Name name, Options options, Action.Plain<X> action) throws X {
@@ -159,17 +160,17 @@ public final class Tenure implements AutoCloseable {
    * Runs {@code action} unless it has already completed for the key {@code name}. No result is
    * stored: for 24 hours, later calls with that key just skip the action. A call that finds the
    * action still running throws {@link InProgressException}. If the action throws or its process
-   * dies, a later call runs it again.
+   * dies, a later call can run it again.
    */
   public <X extends Throwable> Outcome<Void> once(Name name, Action.Plain<X> action) throws X {
     return once(name, Options.defaults(), action);
   }
 
   /**
-   * Deduplicates a batch of any size: runs {@code action}, in order, for each item whose key has
-   * not completed before, and stores each result. Items with the same key run once. If the action
-   * throws or the process dies, a later call runs that item again. Returns one outcome per item, in
-   * order.
+   * Deduplicates a batch of any size: runs {@code action}, in order, for each item whose key is
+   * neither completed nor held by another caller, and stores each result. Items with the same key
+   * run once. If the action throws or the process dies, a later call can run that item again.
+   * Returns one outcome per item, in order.
    *
    * <p>An exception from the action fails only its own item. An interrupt or an {@link Error} ends
    * the whole call.
@@ -180,10 +181,10 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Deduplicates a batch with one action, such as a bulk insert, for all items whose keys have not
-   * completed before. Returns one outcome per item. If the action throws, each of its items fails
-   * with that exception, and all its leases are abandoned, so a retry runs it again with {@code
-   * mayHaveRun()} true.
+   * Deduplicates a batch with one action, such as a bulk insert, for all items whose keys are
+   * neither completed nor held by another caller. Returns one outcome per item. If the action
+   * throws, each of its items fails with that exception, and their records stay regardless of
+   * {@link Options#onError}, so the next holder sees {@code mayHaveRun()} as true.
    */
   public <I, T> Outcomes<T> onceTogether(
       Items<I> items, Codec<T> codec, Options options, Action.ForAll<I, List<T>> action) {
@@ -245,9 +246,10 @@ public final class Tenure implements AutoCloseable {
   /**
    * Waits for the distributed lock {@code name} in FIFO order, and runs {@code block} on the
    * calling thread while holding it. The lock is not reentrant. It is released when the block
-   * returns or throws, except that under the manual takeover policy an exception leaves it for an
-   * operator. If the lock is lost, the thread is interrupted; that interrupt is cleared before this
-   * method ends.
+   * returns or throws, but is left to expire after {@link HeldLock#keep} or an exception that
+   * {@link Cause#of(Throwable)} classifies as unsure. Under the manual takeover policy, any
+   * exception leaves it for an operator. If the lock is lost, the thread is interrupted; that
+   * interrupt is cleared before this method ends.
    *
    * @throws InProgressException if another caller still holds the lock after {@link
    *     LockOptions#timeout}
@@ -269,9 +271,10 @@ public final class Tenure implements AutoCloseable {
   /**
    * Waits without a time limit for the distributed mutex {@code name}, and runs {@code block} on
    * the calling thread while holding it. The lock is not reentrant. It is released when the block
-   * returns or throws, except that under the manual takeover policy an exception leaves it for an
-   * operator. If the lock is lost, the thread is interrupted, and the call throws {@link
-   * LeaseLostException}.
+   * returns or throws, but is left to expire after {@link HeldLock#keep} or an exception that
+   * {@link Cause#of(Throwable)} classifies as unsure. Under the manual takeover policy, any
+   * exception leaves it for an operator. If the lock is lost, the thread is interrupted, and the
+   * call throws {@link LeaseLostException}.
    */
   public <X extends Throwable> void lock(Name name, HeldLock.Block<X> block) throws X {
     lock(name, LockOptions.defaults(), block);
@@ -280,8 +283,9 @@ public final class Tenure implements AutoCloseable {
   /**
    * Waits for the distributed lock {@code name} in FIFO order, runs {@code block} on the calling
    * thread while holding it, and returns the block's value. The lock is not reentrant. It is
-   * released when the block returns or throws, except that under the manual takeover policy an
-   * exception leaves it for an operator.
+   * released when the block returns or throws, but is left to expire after {@link HeldLock#keep} or
+   * an exception that {@link Cause#of(Throwable)} classifies as unsure. Under the manual takeover
+   * policy, any exception leaves it for an operator.
    *
    * @throws InProgressException if another caller still holds the lock after {@link
    *     LockOptions#timeout}
@@ -304,7 +308,8 @@ public final class Tenure implements AutoCloseable {
    * Watches who holds the lock {@code name}, as for leader election. The stream's first element is
    * the current holder, or empty if the lock is free. Each later element blocks until the holder
    * changes, and may skip a short-lived holder. The stream never ends, but throws if the cluster is
-   * unreachable for the client's timeout. On a semaphore, only slot 0 is watched.
+   * unreachable for the client's timeout plus up to 10 seconds. On a semaphore, only slot 0 is
+   * watched.
    */
   public Stream<Optional<LockHolder>> holders(Name name) {
     return new HolderWatch(cluster, name).stream();
@@ -333,7 +338,7 @@ public final class Tenure implements AutoCloseable {
   /**
    * Stores {@code payload}, which may be null, as the result of the key {@code name}, and ends its
    * lease. Duplicates then get that result. {@code token} is the fencing token from {@code
-   * acquire}. Throws {@link LeaseLostException} if another caller has taken over.
+   * acquire}. Throws {@link LeaseLostException} if the token is stale, as after a takeover.
    */
   public Completed complete(Name name, long token, Payload payload, Options options) {
     return write(
@@ -344,7 +349,7 @@ public final class Tenure implements AutoCloseable {
   /**
    * Stores {@code payload}, which may be null, as the result of the key {@code name}, and ends its
    * lease. Duplicates then get that result. {@code token} is the fencing token from {@code
-   * acquire}. Throws {@link LeaseLostException} if another caller has taken over.
+   * acquire}. Throws {@link LeaseLostException} if the token is stale, as after a takeover.
    */
   public Completed complete(Name name, long token, Payload payload) {
     return complete(name, token, payload, Options.defaults());
@@ -353,7 +358,7 @@ public final class Tenure implements AutoCloseable {
   /**
    * Renews the lease of the key {@code name}, so that it lasts at least {@code lease} from now.
    * {@code token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if
-   * another caller has taken over.
+   * the token is stale, as after a takeover.
    */
   public Extended extend(Name name, long token, Duration lease, Options options) {
     return write(
@@ -368,7 +373,7 @@ public final class Tenure implements AutoCloseable {
   /**
    * Renews the lease of the key {@code name}, so that it lasts at least {@code lease} from now.
    * {@code token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if
-   * another caller has taken over.
+   * the token is stale, as after a takeover.
    */
   public Extended extend(Name name, long token, Duration lease) {
     return extend(name, token, lease, Options.defaults());
@@ -377,7 +382,7 @@ public final class Tenure implements AutoCloseable {
   /**
    * Gives up the lease of the key {@code name}, and deletes its record. The next caller runs the
    * action with {@code mayHaveRun()} false. {@code token} is the fencing token from {@code
-   * acquire}. Throws {@link LeaseLostException} if another caller has taken over.
+   * acquire}. Throws {@link LeaseLostException} if the token is stale, as after a takeover.
    */
   public void release(Name name, long token, Options options) {
     write(
@@ -388,7 +393,7 @@ public final class Tenure implements AutoCloseable {
   /**
    * Gives up the lease of the key {@code name}, and deletes its record. The next caller runs the
    * action with {@code mayHaveRun()} false. {@code token} is the fencing token from {@code
-   * acquire}. Throws {@link LeaseLostException} if another caller has taken over.
+   * acquire}. Throws {@link LeaseLostException} if the token is stale, as after a takeover.
    */
   public void release(Name name, long token) {
     release(name, token, Options.defaults());
@@ -397,9 +402,9 @@ public final class Tenure implements AutoCloseable {
   /**
    * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
    * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
-   * token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if another
-   * caller has taken over. Under the manual takeover policy, an operator must resolve the record
-   * first.
+   * token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if the
+   * token is stale, as after a takeover. Under the manual takeover policy, the next caller waits
+   * for an operator instead.
    */
   public void abandon(Name name, long token, Options options) {
     write(
@@ -410,9 +415,9 @@ public final class Tenure implements AutoCloseable {
   /**
    * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
    * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
-   * token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if another
-   * caller has taken over. Under the manual takeover policy, an operator must resolve the record
-   * first.
+   * token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if the
+   * token is stale, as after a takeover. Under the manual takeover policy, the next caller waits
+   * for an operator instead.
    */
   public void abandon(Name name, long token) {
     abandon(name, token, Options.defaults());
@@ -514,8 +519,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
    * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}. Under the manual takeover policy, an operator must resolve the record
-   * first.
+   * from {@code acquireAll}. Under the manual takeover policy, the next caller waits for an
+   * operator instead.
    */
   public void abandonAll(List<Name> names, long token, Options options) {
     write(
@@ -526,8 +531,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
    * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}. Under the manual takeover policy, an operator must resolve the record
-   * first.
+   * from {@code acquireAll}. Under the manual takeover policy, the next caller waits for an
+   * operator instead.
    */
   public void abandonAll(List<Name> names, long token) {
     abandonAll(names, token, Options.defaults());

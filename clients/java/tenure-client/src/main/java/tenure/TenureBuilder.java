@@ -252,9 +252,9 @@ public final class TenureBuilder {
   }
 
   /**
-   * Adds a metrics listener that receives an {@link Event} whenever a result is stored or replayed,
-   * a lease is taken over or lost, or a wait ends. The listener runs on the client's threads, and
-   * must not block.
+   * Adds a metrics listener that receives an {@link Event} whenever a key is completed or replayed,
+   * a lease is taken over or lost, or a wait ends. Low-level commands, such as {@code acquire},
+   * send no events. The listener runs on the client's threads, and must not block.
    */
   public TenureBuilder listener(Consumer<Event> listener) {
     listeners.add(requireNonNull(listener, "listener"));

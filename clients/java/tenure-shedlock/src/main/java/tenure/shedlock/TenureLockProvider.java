@@ -22,7 +22,7 @@ import tenure.TenureException;
  * whose key is the lock's name, and whose length is {@code lockAtMostFor}.
  *
  * <p>A lease lasts at most a day. A longer lock is renewed while its process lives, until {@code
- * lockAtMostFor} is over. If the process dies, such a lock is free within a day.
+ * lockAtMostFor} is over. If the process dies, such a lock expires within a day.
  */
 public final class TenureLockProvider implements ExtensibleLockProvider {
   private final Tenure client;

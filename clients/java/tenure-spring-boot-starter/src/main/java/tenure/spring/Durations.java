@@ -35,8 +35,8 @@ public final class Durations {
 
   /**
    * Parses a duration in one of Spring Boot's formats, such as {@code 30s} or {@code PT30S}. Unlike
-   * Boot, this method refuses a number without a unit, and the ambiguous {@code 1M}. It then throws
-   * an {@link InvalidArgumentException} that names the setting {@code field}.
+   * Boot, this method refuses a nonzero number without a unit, and the ambiguous {@code 1M}. It
+   * then throws an {@link InvalidArgumentException} that names the setting {@code field}.
    */
   public static Duration parse(String field, String text) {
     String trimmed = text.strip();

@@ -11,10 +11,10 @@ import org.springframework.transaction.annotation.Isolation;
  * Deduplicates the calls of a Spring bean's method by a key. The first call runs, and its result is
  * stored. Later calls with that key, on any instance, return the stored result, or throw {@link
  * tenure.InProgressException} while the first call is running. If the method throws or its process
- * dies, nothing is stored, and a later call runs it again.
+ * dies, nothing is stored, and a later call can run it again.
  *
  * <p>Inside a transaction, the result is stored after the commit. If the method returns and is then
- * rolled back, the next call runs with {@code mayHaveRun()} true. {@link CurrentLease} gives the
+ * rolled back, the next run sees {@code mayHaveRun()} as true. {@link CurrentLease} gives the
  * method its lease. As with {@code @Transactional}, only calls from other beans are intercepted.
  *
  * <p>The scope and the durations may contain property placeholders, such as <code>${mail.ttl}
@@ -47,15 +47,15 @@ public @interface Idempotent {
   String fingerprint() default "";
 
   /**
-   * The lease length, such as {@code 10s}: how long duplicates stay blocked if the process crashes
-   * during the method. The method may run longer, because the lease is renewed. The default is 30
-   * seconds.
+   * The lease length, such as {@code 10s}: with automatic takeover, how long duplicates stay
+   * blocked if the process crashes during the method. The method may run longer, because the lease
+   * is renewed. The default is 30 seconds.
    */
   String lease() default "";
 
   /**
    * How long the method's result is stored, such as {@code 7d}. A call with the same key after that
-   * time runs the method again. The default is 24 hours.
+   * time runs the method again, unless its {@link #receipt} still exists. The default is 24 hours.
    */
   String ttl() default "";
 

@@ -175,7 +175,10 @@ public final class TestCluster implements AutoCloseable {
     return nodes.findValuesAsString("http");
   }
 
-  /** Returns the {@code host:port} addresses on which the nodes serve their native RPC protocol. */
+  /**
+   * Returns the {@code host:port} addresses on which the nodes serve their native RPC protocol. The
+   * list is empty for a cluster that was {@linkplain Builder#running already running}.
+   */
   public List<String> rpcEndpoints() {
     return nodes.findValuesAsString("rpc");
   }

@@ -44,7 +44,7 @@ import tenure.spring.Durations;
  * A servlet filter that deduplicates requests by their {@code Idempotency-Key} header. The first
  * request with a key runs the handler, and its response is stored. Retries by the same user get the
  * stored response, on any instance of the service. A response that invites a retry, such as 5xx,
- * 429, 408 or 401, is not stored, so the retry runs the handler again, as it does after a crash. By
+ * 429, 408 or 401, is not stored, so a retry can run the handler again, as it can after a crash. By
  * default only POST and PATCH are deduplicated, and they get 400 without a key and 403 without an
  * authenticated user.
  *
@@ -84,9 +84,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
   /**
    * Tells the filter that a streamed response is incomplete, although its handler will end it
-   * normally. The response is then not stored, and a retry runs the handler with {@code
-   * mayHaveRun()} true. Call this method before you end the stream. It does nothing for a request
-   * that is not deduplicated.
+   * normally. The response is then not stored, and the handler's next run sees {@code mayHaveRun()}
+   * as true. Call this method before you end the stream. It does nothing for a request that is not
+   * deduplicated.
    */
   public static void reportIncomplete(ServletRequest request) {
     if (request.getAttribute(EXCHANGE) instanceof Exchange exchange) {
@@ -202,7 +202,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
   /**
    * Shuts the filter down: refuses new deduplicated requests with 503, and blocks until the running
-   * handlers have finished and their responses are stored.
+   * handlers have finished, and their responses are stored or the client has stopped trying.
    */
   @Override
   public void stop() {
@@ -335,8 +335,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Sets the lease length: how long retries stay blocked if the process crashes in a handler. A
-     * handler may run longer, because its lease is renewed. The default is 30 seconds.
+     * Sets the lease length: with automatic takeover, how long retries stay blocked if the process
+     * crashes in a handler. A handler may run longer, because its lease is renewed. The default is
+     * 30 seconds.
      */
     public Builder lease(Duration lease) {
       options = options.lease(Durations.lease(lease));
@@ -345,7 +346,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets how long a response is stored for retries. A retry after that time runs the handler
-     * again. The default is 24 hours.
+     * again, unless its {@link #receipt} still exists. The default is 24 hours.
      */
     public Builder ttl(Duration ttl) {
       options = options.ttl(Durations.ttl(ttl));
@@ -410,8 +411,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets the maximum size of a response body that is stored for retries. The default, and the
-     * maximum, is 1 MiB. A larger response is still sent, but its retries get 409. With a {@link
-     * #receipt}, it is rolled back instead.
+     * maximum, is 1 MiB. A larger response is still sent, but if its status is one that is stored,
+     * its retries get 409. With a {@link #receipt}, it is rolled back instead.
      */
     public Builder responseLimit(long bytes) {
       responseLimit = size("responseLimit", bytes, Payload.MAX_BYTES);
@@ -494,8 +495,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets which HTTP status codes are stored and replayed to retries. After any other status, a
-     * retry runs the handler again. By default all are stored except 307, 308, 401, 407, 408, 419,
-     * 421, 425, 429, 499, 5xx, and a 4xx that asks for a retry, as with {@code Retry-After}.
+     * retry can run the handler again. By default all are stored except 307, 308, 401, 407, 408,
+     * 419, 421, 425, 429, 499, 5xx, and a 4xx that asks for a retry, as with {@code Retry-After}.
      */
     public Builder stores(IntPredicate status) {
       requireNonNull(status);
@@ -505,9 +506,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets a predicate that sees the whole response, and decides whether it is stored and replayed
-     * to retries. If it returns false, a retry runs the handler again. The predicate replaces the
-     * status check of {@link #stores}. Only a response that the filter could not buffer, such as
-     * one over {@link #responseLimit}, is still judged by that status check.
+     * to retries. If it returns false, a retry can run the handler again. The predicate replaces
+     * the status check of {@link #stores}. Only a response that the filter could not buffer, such
+     * as one over {@link #responseLimit}, is still judged by that status check.
      */
     public Builder storesIf(Predicate<HandlerResponse> response) {
       storesIf = requireNonNull(response);

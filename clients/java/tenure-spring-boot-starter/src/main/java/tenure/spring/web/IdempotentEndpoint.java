@@ -33,15 +33,16 @@ public @interface IdempotentEndpoint {
   String keyRequired() default "";
 
   /**
-   * The lease length, such as {@code 10s}: how long retries stay blocked if the process crashes in
-   * this handler. The handler may run longer, because the lease is renewed. If empty, the filter's
-   * setting applies.
+   * The lease length, such as {@code 10s}: with automatic takeover, how long retries stay blocked
+   * if the process crashes in this handler. The handler may run longer, because the lease is
+   * renewed. If empty, the filter's setting applies.
    */
   String lease() default "";
 
   /**
    * How long this handler's response is stored for retries, such as {@code 7d}. A later retry runs
-   * the handler again. If empty, the filter's setting applies.
+   * the handler again, unless its {@link #receipt} still exists. If empty, the filter's setting
+   * applies.
    */
   String ttl() default "";
 
