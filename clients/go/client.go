@@ -51,8 +51,9 @@ func (c *Client) Close() error {
 }
 
 // Shutdown refuses further acquires, cancels waiting [Client.Lock] calls, and waits until pending
-// results, releases and abandons have reached the cluster. Call it before the process exits. It
-// does not wait for running actions: they keep their leases, and can still end them.
+// results, releases and abandons have reached the cluster, or their retries have ended. Call it
+// before the process exits. It does not wait for running actions: they keep their leases, and can
+// still end them.
 //
 // It waits up to [Config.CloseTimeout] for running Lock callbacks, and for cancelled acquires to be
 // withdrawn. Meanwhile, a nested Lock call still works if it has the context of such a callback or

@@ -22,8 +22,8 @@ func (t ClusterTime) Add(d time.Duration) ClusterTime {
 type Grant struct {
 	// Token is the fencing token. Each later holder has a larger one.
 	Token uint64
-	// Attempt is the attempt ID of the acquire. Pass it to [WithAttempt] to get the same lease
-	// back.
+	// Attempt is the attempt ID of the acquire. Pass it to [WithAttempt] to get the same lease back
+	// while this attempt still holds the record.
 	Attempt    string
 	LeaseUntil ClusterTime
 	// TookOver lists the previous holders whose expired or abandoned leases this acquire took over,

@@ -57,8 +57,8 @@ type Config struct {
 	// Codec serializes the results of actions. The default is [JSON].
 	Codec Codec
 
-	// Timeout limits one call, including its retries. Time spent waiting for another holder does
-	// not count. The default is 10 s.
+	// Timeout limits one command, such as an acquire, including its retries. It limits neither an
+	// action nor the wait for another holder. The default is 10 s.
 	Timeout time.Duration
 	// SendTimeout is how long the client waits for a node's response before it tries another node.
 	// The default is 4 s.

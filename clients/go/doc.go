@@ -1,7 +1,8 @@
 // Package tenure deduplicates actions by key. The first caller runs the action and records its
 // result in a Tenure cluster. Later calls, in any process and language, get that result. A call
 // that arrives while the action is running fails with [ErrInProgress], unless it waits. If the
-// action fails or its process dies, a later call runs it again.
+// action fails or its process dies, a later call runs it again, unless the scope's takeover policy
+// is manual.
 //
 // Make one [Client] and share it. Then, from the most convenient to the most basic:
 //

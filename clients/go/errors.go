@@ -14,7 +14,8 @@ import (
 
 // The kinds of errors, for [errors.Is].
 var (
-	// ErrInProgress means that another caller holds the lease. [InProgressError] has the details.
+	// ErrInProgress means that another caller holds the record, or has locked its SQL receipt.
+	// [InProgressError] has the details.
 	ErrInProgress = errors.New("tenure: the record is in progress")
 	// ErrAlreadyComplete means that an earlier call has completed the record. [AlreadyCompleteError]
 	// has its result.
@@ -22,8 +23,8 @@ var (
 	// ErrFingerprintMismatch means that the key was already used for a different request.
 	// [FingerprintMismatchError] has the details.
 	ErrFingerprintMismatch = errors.New("tenure: the key was used for another request")
-	// ErrLeaseLost means that the caller no longer holds the lease. [LeaseLostError] has the
-	// reason.
+	// ErrLeaseLost means that the caller no longer holds the lease, or cannot be sure that it does.
+	// [LeaseLostError] has the reason.
 	ErrLeaseLost = errors.New("tenure: lease lost")
 	// ErrTooLarge means that a result exceeds the size limit. [TooLargeError] has the sizes.
 	ErrTooLarge = errors.New("tenure: the payload is too large")
@@ -40,8 +41,8 @@ var (
 	// ErrClosed means that the client was closed, and refuses new acquires.
 	ErrClosed = errors.New("tenure: the client is closed")
 	// ErrUnencodable means that the action ran, but the codec cannot encode its result or, with
-	// [Config.StrictResults], cannot read it back. The record is completed without a result, so the
-	// action does not run again.
+	// [Config.StrictResults], cannot read it back. The client then completes the record without a
+	// result, so that duplicates get [ErrNotKept].
 	ErrUnencodable = errors.New("it cannot be serialized")
 	// ErrNotKept means that the action ran in an earlier call, but its result was not stored
 	// because it was too large or could not be encoded.
@@ -103,8 +104,9 @@ func invalid(field, format string, args ...any) error {
 	return &RefusedError{Code: "invalid_argument", Field: field, Detail: fmt.Sprintf(format, args...)}
 }
 
-// An InProgressError means that another caller holds the lease, so this call did not run the
-// action. Retry later: if that holder dies, the action runs only when someone calls again.
+// An InProgressError means that another caller holds the record, so this call did not run the
+// action. From [Transact], it means that another transaction has locked the receipt, so the body
+// did not run. Retry later: Tenure never retries an action by itself.
 type InProgressError struct {
 	Holder string
 	// RetryAfter is the time left on the current holder's lease, which heartbeats may extend. It is
@@ -199,8 +201,9 @@ func (e *LeaseLostError) Error() string {
 // Is makes [errors.Is] match this error with [ErrLeaseLost].
 func (e *LeaseLostError) Is(target error) bool { return target == ErrLeaseLost }
 
-// A TooLargeError means that a result exceeds the size limit. The lease is still held, so you can
-// complete it with a smaller result.
+// A TooLargeError means that a result exceeds the size limit. After a Complete call, the lease is
+// still held, so you can retry with a smaller result. [OnceMany] and [OnceTogether] instead
+// complete the record without a result.
 type TooLargeError struct {
 	// Size and Limit are the payload's size and the maximum, in bytes. Limit is 0 if a gateway
 	// refused the request without naming its limit.
@@ -217,8 +220,8 @@ func (e *TooLargeError) Error() string {
 // Is makes [errors.Is] match this error with [ErrTooLarge].
 func (e *TooLargeError) Is(target error) bool { return target == ErrTooLarge }
 
-// An UnknownError means that a command may have committed, or still may. It is always safe to send
-// the command again with the same token, or with [WithAttempt].
+// An UnknownError means that a command may have committed, or still may. It is safe to retry an
+// acquire with the same attempt ID ([WithAttempt]), and a holder's command with the same token.
 type UnknownError struct {
 	// Attempt is the attempt ID of the acquire. Retry with [WithAttempt] to get the lease if it was
 	// granted. It is empty for other commands, and if the client withdraws the acquire itself: see

@@ -184,13 +184,13 @@ func (l *Lease) Grant() Grant { return *l.grant }
 func (l *Lease) MayHaveRun() bool { return l.grant.MayHaveRun() }
 
 // Context returns a child of the context that acquired the lease. It is cancelled when the lease is
-// lost, before another caller can acquire it, and when the lease ends. Its [context.Cause] is then
-// a [LeaseLostError].
+// lost or ends, and before the lease can expire on the cluster. Its [context.Cause] is then a
+// [LeaseLostError]. An erase or an operator's action is noticed only at the next heartbeat.
 func (l *Lease) Context() context.Context { return l.ctx }
 
-// Err returns nil while the lease is certainly held, and otherwise a [LeaseLostError], also after
-// the holder itself has ended the lease. It reads the clock, so after a pause of the process it
-// reports a loss sooner than [Lease.Context] does.
+// Err returns a [LeaseLostError] if the lease is known to be lost, may have expired, or was ended
+// by its holder, and otherwise nil. It sends no request but reads the clock, so after a pause of
+// the process it reports a loss sooner than [Lease.Context] does.
 func (l *Lease) Err() error {
 	l.mu.Lock()
 	defer l.unlock()
@@ -201,7 +201,8 @@ func (l *Lease) Err() error {
 }
 
 // Keep marks the action's outcome as unknown. If the lease then ends without a result, it is not released
-// but expires, and the next holder sees MayHaveRun.
+// but expires, and the next holder sees MayHaveRun. An explicit [Lease.Release] still deletes the
+// record.
 func (l *Lease) Keep() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -212,7 +213,8 @@ func (l *Lease) Keep() {
 // trying to store a pending result. The next caller runs the action as a first attempt.
 //
 // It also works with a context that has already ended. If ctx ends during the call, or the cluster
-// does not answer in time, the release continues in the background.
+// does not answer in time, the release continues in the background. With [WithAttempt], the call
+// instead ignores the end of ctx, and makes no background retries.
 func (l *Lease) Release(ctx context.Context) error {
 	if ctx.Err() != nil || l.isResumable() {
 		ctx = context.WithoutCancel(ctx)
@@ -274,7 +276,8 @@ func (l *Lease) Close() error {
 //
 // End does nothing after Complete, Release or an earlier End, with one exception: if Complete's
 // result was refused as too large or invalid, End completes the record without a result. In an
-// outage, the client keeps retrying in the background until the lease has expired.
+// outage, the client keeps retrying in the background for up to the rest of the lease, except with
+// [WithAttempt].
 func (l *Lease) End(err error) { l.end(err) }
 
 // end returns a [LeaseLostError] if only the ending has found out that the lease was lost.

@@ -31,7 +31,8 @@ func (l *Lock) Slot() int { return l.lease.slot }
 // MayHaveRun reports whether the previous holder may have stopped without releasing the lock.
 func (l *Lock) MayHaveRun() bool { return l.lease.MayHaveRun() }
 
-// Err returns nil while the lock is certainly held, and otherwise a [LeaseLostError].
+// Err returns a [LeaseLostError] if the lock is known to be lost, may have expired, or was
+// released, and otherwise nil. It sends no request.
 func (l *Lock) Err() error { return l.lease.Err() }
 
 // Keep lets the lock expire instead of releasing it when the callback returns. Use it if work may

@@ -21,13 +21,15 @@ const (
 	// Ran means that this call ran the item's action, and the action succeeded. If the outcome has
 	// an Err, it is a [NotRecordedError].
 	Ran Status = "ran"
-	// Replayed means that the item's action ran in an earlier call. If the outcome has an Err, the
-	// stored result is not available.
+	// Replayed means that the item's action ran in an earlier call, or for an earlier item with the
+	// same key. If the outcome has an Err, the stored result is not available.
 	Replayed Status = "replayed"
 	// InProgress means that another caller holds the item's lease, or has an open transaction on
-	// its receipt. Deliver the item again later.
+	// its receipt, or that the item repeats the key of an earlier item whose result is not stored
+	// yet. Deliver the item again later.
 	InProgress Status = "in_progress"
-	// Failed means that the item's action returned an error, or never started.
+	// Failed means that the item's action returned an error or never started, or that
+	// [Lease.ReceiptErr] prevented its completion.
 	Failed Status = "failed"
 )
 
@@ -55,9 +57,10 @@ func (all Outcomes[T]) Committable() int {
 }
 
 // OnceMany runs an action for each item whose key has not completed yet, such as the messages of a
-// poll. If the action fails or the process dies, a later call runs that item again. By default it
-// runs the action for the new items sequentially, in order. Duplicates get their stored result. It
-// always returns one outcome per item, and the error of the first item that is not done.
+// poll. If the action fails or the process dies, a later call runs that item again, unless the
+// scope's takeover policy is manual. By default OnceMany runs the action for the new items
+// sequentially, in order. Duplicates get their stored result. It always returns one outcome per
+// item, and the error of the first item that is not done.
 //
 // A failure does not stop the later items: if order matters, cancel ctx in the action that fails.
 // An item fails without running if its lease is lost, or ctx has ended, before its turn.
@@ -145,8 +148,8 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 // OnceTogether calls one action, such as a bulk insert, with all the items whose keys have not
 // completed yet. The action returns one result per item, in order, or nil to store the zero value
 // for each. Its context is cancelled when any of the leases is lost. If the action fails, all the
-// leases are abandoned, so a retry runs again and sees MayHaveRun. After [Unsure], they are left to
-// expire instead. OnceTogether never waits for another holder.
+// leases are abandoned, so their next holders see MayHaveRun. After [Unsure], the leases are left
+// to expire instead. OnceTogether never waits for another holder.
 func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, []Item, []*Lease) ([]T, error), opts ...Option) (Outcomes[T], error) {
 	// Two callers that each hold a part of the items would wait for each other.
 	m := plan[T](c, scope, items, key, append(slices.Clip(opts), WithWait(0)))

@@ -21,9 +21,9 @@ type Result[T any] struct {
 // [WithWait].
 //
 // The action runs on the caller's goroutine. Its context is [Lease.Context], which is cancelled
-// when the lease is lost. If it returns an error or panics, nothing is stored, and a later call
-// runs it again: see [Lease.End]. If the process dies or loses its lease, a later call also runs
-// the action, and sees [Lease.MayHaveRun].
+// when the lease is lost. If it returns an error or panics, nothing is stored, and by default the
+// next call runs it again: see [Lease.End]. If the process dies or loses its lease, a later call
+// takes over, and sees [Lease.MayHaveRun]. In a manual scope, both cases wait for an operator.
 //
 // If the action succeeds, its result is stored even if ctx has ended meanwhile. If the result
 // cannot be stored in time, Once returns the value and a [NotRecordedError].

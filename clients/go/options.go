@@ -40,7 +40,8 @@ type options struct {
 func WithLease(d time.Duration) Option { return func(o *options) { o.lease = d } }
 
 // WithTTL sets how long the record is stored. The TTL starts at the acquire, and restarts at
-// completion. A duplicate that arrives after the TTL runs the action again. The default is 24 h.
+// completion. A duplicate that arrives after a completed record's TTL runs the action again. The
+// default is 24 h.
 func WithTTL(d time.Duration) Option { return func(o *options) { o.ttl = &d } }
 
 // WithWait lets a call wait up to d for another holder, before it fails with [ErrInProgress].
@@ -48,8 +49,8 @@ func WithTTL(d time.Duration) Option { return func(o *options) { o.ttl = &d } }
 // [Client.Lock] waits until its context ends.
 func WithWait(d time.Duration) Option { return func(o *options) { o.wait = d } }
 
-// WithTimeout sets the time limit for this call, including its retries, instead of
-// [Config.Timeout]. Time spent waiting for another holder does not count.
+// WithTimeout sets the time limit for each command of this call, including its retries, instead of
+// [Config.Timeout]. It limits neither an action nor the wait for another holder.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithFingerprint sets a hash of the request, as 16 to 128 hex digits, such as a
@@ -58,8 +59,8 @@ func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout =
 func WithFingerprint(hash string) Option { return func(o *options) { o.fingerprint = &hash } }
 
 // WithAttempt sets the attempt ID. Store it before the call, and pass it again after a crash to get
-// the same lease back immediately. Two concurrent callers must never share an ID. The default is a
-// new random ID.
+// the same lease back, unless the record was completed, deleted or taken over meanwhile. Two
+// concurrent callers must never share an ID. The default is a new random ID.
 func WithAttempt(name string) Option { return func(o *options) { o.attempt = &name } }
 
 // WithoutResume promises that the caller will not resume an acquire whose outcome is unknown. The
@@ -67,9 +68,9 @@ func WithAttempt(name string) Option { return func(o *options) { o.attempt = &na
 // record until its lease expires. [UnknownError.Attempt] is empty. [Client.Lock] always does this.
 func WithoutResume() Option { return func(o *options) { o.isUnresumable = true } }
 
-// WithMaxHold limits how long an action or a lock's function may run. After d, its context is
-// cancelled and the heartbeats stop, so a holder that hangs loses its lease. A late result is still
-// recorded, unless another caller has taken over. By default there is no limit.
+// WithMaxHold limits how long an action or a lock's function may hold its lease. After d, its
+// context is cancelled and the heartbeats stop, so a holder that hangs loses its lease. A late
+// result is still recorded, unless another caller has taken over. By default there is no limit.
 func WithMaxHold(d time.Duration) Option { return func(o *options) { o.maxHold = d } }
 
 // WithLimit makes a [Client.Lock] a semaphore with up to n concurrent holders. The default is 1,
@@ -86,8 +87,8 @@ func WithNotAfter(t ClusterTime) Option { return func(o *options) { o.notAfter =
 
 // WithOnError sets whether the lease is released, abandoned or left to expire if the action returns
 // an error. By default it is released, or abandoned if an earlier attempt may have run or the scope
-// is manual. The option does not apply to a cancellation, a timeout, [ErrUnsure], [ErrNotBegun] or
-// [Client.Lock]. [Lease.End] lists the rules.
+// is manual. The option does not apply to a cancellation, a timeout, [ErrUnsure], [ErrNotBegun], a
+// lost or kept lease, [OnceTogether] or [Client.Lock]. [Lease.End] lists the rules.
 func WithOnError(ending Ending) Option { return func(o *options) { o.onError = ending } }
 
 // WithCodec sets the codec that serializes this call's result, instead of [Config.Codec].

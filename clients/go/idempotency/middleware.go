@@ -1,8 +1,9 @@
 // Package idempotency is a net/http middleware for the header Idempotency-Key. It stores the
 // handler's response, and replays it to later requests with the same key, on any instance of the
 // service and in any language. A response that invites a retry, such as 5xx, 429, 408 or 401, is
-// not stored, so the retry runs the handler again, as it does after a crash. By default only POST
-// and PATCH are deduplicated, and they get 400 without a key and 403 without a principal.
+// not stored, so the retry runs the handler again, as it does after a crash. Under the manual
+// takeover policy, such a retry may need an operator first. By default only POST and PATCH are
+// deduplicated, and they get 400 without a key and 403 without a principal.
 //
 // A response is held back until it is recorded, so the middleware is not for event streams.
 package idempotency
@@ -77,7 +78,7 @@ type Options struct {
 	// body. The data is hashed, and a request that reuses a key with a different hash gets 422. A
 	// record that was stored without this option still matches an identical request.
 	Fingerprint func(r *http.Request, body []byte) []byte
-	// Store decides whether a response is stored and replayed. If not, a retry runs the handler
+	// Store decides whether a response is stored and replayed. If not, a retry can run the handler
 	// again. The response's Body is nil if it is too large, or the connection was hijacked. Such a
 	// response cannot be replayed: if Store returns true, retries get 409 response_not_kept. The
 	// default is [Response.IsFinal].
@@ -98,7 +99,7 @@ type Options struct {
 
 	// IgnoreDeadline hides the deadline of outer middleware, such as chi's Timeout, from the handler.
 	// The handler then finishes, and its response is stored. By default it sees the deadline, except
-	// behind an [http.TimeoutHandler], and a handler that gives up runs again on a retry.
+	// behind an [http.TimeoutHandler], and a handler that gives up can run again on a retry.
 	IgnoreDeadline bool
 	// DisconnectTimeout is how long a handler may run after its client has disconnected. Its context
 	// is then cancelled, and its response is stored only if it is a complete 2xx: a 204, or one whose
@@ -130,9 +131,10 @@ type Response struct {
 
 // A Middleware deduplicates HTTP requests by Idempotency-Key: it stores the handler's response, and
 // replays it to duplicates. A response that invites a retry, such as 5xx, 429, 408 or 401, is not
-// stored, so the retry runs the handler again, as it does after a crash. By default only POST and
-// PATCH are deduplicated, and they get 400 without a key and 403 without a principal (an
-// authenticated user). Create one Middleware per service. It may wrap any number of handlers.
+// stored, so the retry runs the handler again, as it does after a crash. Under the manual takeover
+// policy, such a retry may need an operator first. By default only POST and PATCH are deduplicated,
+// and they get 400 without a key and 403 without a principal (an authenticated user). Create one
+// Middleware per service. It may wrap any number of handlers.
 type Middleware struct {
 	client     *tenure.Client
 	service    string
@@ -202,9 +204,9 @@ func (m *Middleware) Name(principal, key string) tenure.Name {
 }
 
 // Drain shuts the middleware down gracefully: new requests with a key get 503. It waits until the
-// running handlers have ended and the responses sent under [Options.ReturnEarly] are stored, or
-// until ctx ends. [http.Server.Shutdown] also waits for handlers, unless they run behind an
-// [http.TimeoutHandler] or their HTTP/2 connection is gone.
+// running handlers have ended and the responses sent under [Options.ReturnEarly] are stored or
+// given up, or until ctx ends. [http.Server.Shutdown] also waits for handlers, unless they run
+// behind an [http.TimeoutHandler] or their HTTP/2 connection is gone.
 func (m *Middleware) Drain(ctx context.Context) error {
 	m.isDraining.Store(true)
 	if err := m.running.Wait(ctx); err != nil {
@@ -228,8 +230,9 @@ func LeaseFrom(ctx context.Context) *tenure.Lease {
 
 // Wrap returns a handler that calls next, stores its response, and replays that to requests with
 // the same Idempotency-Key. A response that invites a retry, such as 5xx, 429, 408 or 401, is not
-// stored, so the retry calls next again, as it does after a crash. By default only POST and PATCH
-// are deduplicated, and they get 400 without a key and 403 without a principal.
+// stored, so the retry calls next again, as it does after a crash. Under the manual takeover
+// policy, such a retry may need an operator first. By default only POST and PATCH are deduplicated,
+// and they get 400 without a key and 403 without a principal.
 //
 // The context of a deduplicated request is not cancelled when its client disconnects, because the
 // response is stored for the retry. It is cancelled when the lease is lost. It keeps its deadline,

@@ -30,12 +30,12 @@ func PrincipalFromKey(key string) func(*http.Request) string {
 }
 
 // Middleware adapts an idempotency middleware to echo. By default a 5xx or another response that
-// invites a retry is not stored, so the retry runs the handler again. [idempotency.Middleware] says
-// which requests are deduplicated.
+// invites a retry is not stored, so the retry can run the handler again. [idempotency.Middleware]
+// says which requests are deduplicated.
 //
-// If a handler returns an error with a 4xx status, the adapter renders it, and stores it like any
-// other response. Any other error is not stored, and echo renders it later. Outer middleware
-// receives the error in both cases.
+// If a handler returns an error with a 4xx status, the adapter renders it, and
+// [idempotency.Options.Store] decides whether it is stored. Any other error is not stored, and echo
+// renders it later. Outer middleware receives the error in both cases.
 func Middleware(once *idempotency.Middleware) echo.MiddlewareFunc {
 	return func(next echo.HandlerFunc) echo.HandlerFunc {
 		return func(c *echo.Context) (err error) {

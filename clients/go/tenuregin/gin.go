@@ -39,8 +39,8 @@ func PrincipalFromKey(key string) func(*http.Request) string {
 }
 
 // Middleware adapts an idempotency middleware to gin. By default a 5xx or another response that
-// invites a retry is not stored, so the retry runs the handler again. [idempotency.Middleware] says
-// which requests are deduplicated.
+// invites a retry is not stored, so the retry can run the handler again. [idempotency.Middleware]
+// says which requests are deduplicated.
 //
 // If a handler adds to [gin.Context.Errors] and writes no body, or aborts without a status, nothing
 // is stored: outer middleware may still render the error.

@@ -9,8 +9,8 @@ const day = 24 * time.Hour
 const earlyMax = 500 * time.Millisecond
 
 // WithPeriod tells a [Locker] the interval between its jobs' scheduled runs. Each period then gets
-// one run, even if the previous run was late. Periods count from the Unix epoch (midnight UTC on 1
-// January 1970), unless you set [WithOrigin].
+// one run, even if the previous run was late, unless that run lasts through the whole period.
+// Periods count from the Unix epoch (midnight UTC on 1 January 1970), unless you set [WithOrigin].
 func WithPeriod(d time.Duration) Option {
 	return func(o *options) { o.period = &d }
 }

@@ -160,7 +160,7 @@ export interface RecordInProgress {
   readonly at: At;
 }
 
-/** A completed record, with its stored result. */
+/** A completed record. `payload` is its stored result, or null if there is none. */
 export interface RecordComplete {
   readonly state: "complete";
   readonly token: number;

@@ -62,10 +62,11 @@ export class Client implements AsyncDisposable {
    * While another caller runs `fn`, this call waits up to `waitMs` (by default not at all), and
    * then throws `AlreadyInProgress`. Heartbeats keep the lease alive while `fn` runs.
    *
-   * If `fn` throws, nothing is stored, the error is rethrown, and a later call runs `fn` again: see
-   * {@link Lease.end}. If the process dies or loses its lease, a later call also runs `fn`, and
-   * sees `mayHaveRun`. If the value cannot be stored in time, this call throws {@link NotRecorded}
-   * with the value, and the client keeps retrying in the background.
+   * If `fn` throws, nothing is stored, the error is rethrown, and by default the next call runs
+   * `fn` again: see {@link Lease.end}. If the process dies or loses its lease, a later call takes
+   * over, and sees `mayHaveRun`. In a manual scope, both cases wait for an operator. If the cluster
+   * does not confirm the value in time, this call throws {@link NotRecorded} with the value, and
+   * the client keeps retrying in the background.
    *
    * `signal` cancels the call only until `fn` starts. It does not stop `fn`, or the storing of its
    * value.
@@ -147,8 +148,8 @@ export class Client implements AsyncDisposable {
 
   /**
    * Runs `fn` for each item whose key has not completed yet, such as the messages of a poll. If
-   * `fn` throws or the process dies, a later call runs that item again. `key` returns the key of an
-   * item. A duplicate gets the stored result.
+   * `fn` throws or the process dies, a later call runs that item again, unless the scope's takeover
+   * policy is manual. `key` returns the key of an item. A duplicate gets the stored result.
    *
    * By default `fn` runs for the new items sequentially, in order. An error fails only its own
    * item. The result has one outcome per item, and the number of leading items that a consumer may
@@ -167,8 +168,8 @@ export class Client implements AsyncDisposable {
   /**
    * Calls `fn` once with all the items whose keys have not completed yet, such as for a bulk
    * insert. `fn` returns one result per item, in order, or nothing. If it throws, all its leases
-   * are abandoned, so a retry runs again and sees `mayHaveRun`. After an `Unsure`, they are left to
-   * expire instead. The error is reported in the items' outcomes, and is not rethrown.
+   * are abandoned, so their next holders see `mayHaveRun`. After an `Unsure`, the leases are left
+   * to expire instead. The error is reported in the items' outcomes, and is not rethrown.
    */
   async onceTogether<Item, T = undefined>(
     scope: string,

@@ -38,8 +38,8 @@ const TURNS_PART = 4;
  * An event for metrics, passed to the client's `observer`. `what` says what happened to a record in
  * `scope`:
  *
- * - "ran": an action has run, and its result is recorded.
- * - "replayed": a call got the result of an earlier run.
+ * - "ran": an action has run, and its record is complete, with or without a stored result.
+ * - "replayed": a duplicate did not run its action, even if the stored result is unavailable.
  * - "took_over": a caller took over from a holder whose lease had expired or was abandoned.
  * - "lost": a holder has lost its lease before it stored a result. This is reported when its
  *   lease ends.
@@ -56,14 +56,15 @@ export interface Event {
 /** The options of a single call. */
 export interface CallOptions {
   /**
-   * The time limit for the call, including its retries. Time spent waiting for another holder does
-   * not count. The default is the client's `timeoutMs`, which is 10 s by default.
+   * The time limit for each command of the call, including its retries. It limits neither an action
+   * nor the wait for another holder. The default is the client's `timeoutMs`, which is 10 s by
+   * default.
    */
   readonly timeoutMs?: number | undefined;
   /**
    * Cancels the call, which then rejects with the signal's reason. An acquire that was already sent
    * is withdrawn in the background, unless you passed its `attempt`. A complete, a release or an
-   * abandon is still delivered.
+   * abandon is still delivered, and an action that has started is not stopped.
    */
   readonly signal?: AbortSignal | undefined;
 }

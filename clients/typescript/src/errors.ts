@@ -74,7 +74,10 @@ export class Refused extends TenureError {
   }
 }
 
-/** The cluster's disk is almost full. Only reads, release and purge still work. */
+/**
+ * The cluster's disk is almost full. Acquires, heartbeats and completes fail until space is freed.
+ * Reads, releases and purges still work.
+ */
 export class StorageFull extends TenureError {
   override readonly name = "StorageFull";
 }
@@ -113,7 +116,7 @@ export class TooLate extends TenureError {
 }
 
 /**
- * The caller no longer holds the lease, and must stop its action.
+ * The caller no longer holds the lease, or cannot be sure that it does, and must stop its action.
  *
  * From the cluster, `reason` is "absent" (the record was deleted), "stolen" (another caller took
  * over) or "completed". A {@link Lease} also reports "expired" if no heartbeat succeeded in time,
@@ -265,11 +268,11 @@ export class ResultTooLarge extends NotRecorded {
 }
 
 /**
- * The action ran and returned `value`, but the codec cannot encode it. `cause` is the codec's
- * error.
+ * The action ran and returned `value`, but the codec cannot encode it, the cluster refuses the
+ * payload as invalid, or it fails the `strictResults` check. `cause` is the original error.
  *
- * The record is COMPLETE without a result, so the action does not run again. Duplicates get
- * {@link NoResult}.
+ * The client completes the record without a result, so that duplicates get {@link NoResult} instead
+ * of running the action.
  */
 export class ResultNotSerializable extends NotRecorded {
   override readonly name = "ResultNotSerializable";

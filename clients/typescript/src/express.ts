@@ -29,7 +29,7 @@ export interface ExpressIdempotency<R> {
   (request: R, response: ServerResponse, next: (error?: unknown) => void): void;
   /**
    * Shuts down gracefully: new requests with a key get 503. Resolves when the running handlers have
-   * ended and their responses are stored.
+   * ended and tried to store their responses.
    */
   drain(): Promise<void>;
   /**
@@ -50,9 +50,9 @@ export function leaseOf(request: IncomingMessage): Lease | undefined {
 
 /**
  * Reports a failure that the response does not show, such as a stream that ends early. Call it
- * before the response ends. The response is not stored, and a retry runs with `mayHaveRun`. A
- * status below 400 is replaced with 500, or the response is cut off if sending has begun. It does
- * nothing if the request is not deduplicated.
+ * before the response ends. The response is not stored, and a retry that runs the handler sees
+ * `mayHaveRun`. A status below 400 is replaced with 500, or the response is cut off if sending has
+ * begun. It does nothing if the request is not deduplicated.
  */
 export function failResponse(request: IncomingMessage, error?: unknown): void {
   runningOf(request)?.reportFailure(error);
@@ -79,9 +79,9 @@ export function reportErrors(
 /**
  * Creates an Express middleware that deduplicates requests by `Idempotency-Key`: it stores the
  * handler's response, and replays it to duplicates. A response that invites a retry, such as 5xx,
- * 429, 408 or 401, is not stored, so the retry runs the handler again, as it does after a crash. By
- * default only POST and PATCH are deduplicated, and they get 400 without a key and 403 without a
- * principal.
+ * 429, 408 or 401, is not stored, so the retry runs the handler again, as it does after a crash.
+ * Under the manual takeover policy, such a retry may need an operator first. By default only POST
+ * and PATCH are deduplicated, and they get 400 without a key and 403 without a principal.
  *
  * `service` names your service, and becomes part of the records' scopes. `principal` returns the ID
  * of the authenticated user or tenant, each of which has its own keys. Never take that ID from an

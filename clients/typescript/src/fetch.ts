@@ -36,9 +36,10 @@ export interface FetchOptions<R = unknown> extends IdempotencyOptions<R> {
 /**
  * Wraps a Fetch API handler, so that its response is stored and replayed to requests with the same
  * `Idempotency-Key`. A response that invites a retry, such as 5xx, 429, 408 or 401, is not stored,
- * so the retry runs the handler again, as it does after a crash. By default only POST and PATCH are
- * deduplicated, and they get 400 without a key and 403 without a principal. Arguments after the
- * request are passed on to the handler.
+ * so the retry runs the handler again, as it does after a crash. Under the manual takeover policy,
+ * such a retry may need an operator first. By default only POST and PATCH are deduplicated, and
+ * they get 400 without a key and 403 without a principal. Arguments after the request are passed on
+ * to the handler.
  */
 export interface FetchIdempotency<R extends Request> {
   <Own extends R, Rest extends unknown[]>(
@@ -46,7 +47,7 @@ export interface FetchIdempotency<R extends Request> {
   ): (request: Own, ...rest: Rest) => Promise<Response>;
   /**
    * Shuts down gracefully: new requests with a key get 503. Resolves when the running handlers have
-   * ended and their responses are stored.
+   * ended and tried to store their responses.
    */
   drain(): Promise<void>;
   /**
@@ -67,9 +68,9 @@ export function leaseOf(request: Request): Lease | undefined {
 
 /**
  * Reports a failure that the response does not show, such as a stream that ends early. Call it
- * before the response ends. The response is not stored, and a retry runs with `mayHaveRun`. A
- * status below 400 is replaced with 500, or the response is cut off if sending has begun. It does
- * nothing if the request is not deduplicated.
+ * before the response ends. The response is not stored, and a retry that runs the handler sees
+ * `mayHaveRun`. A status below 400 is replaced with 500, or the response is cut off if sending has
+ * begun. It does nothing if the request is not deduplicated.
  */
 export function failResponse(request: Request, error?: unknown): void {
   runningOf(request)?.reportFailure(error);
@@ -79,8 +80,9 @@ export function failResponse(request: Request, error?: unknown): void {
  * Creates a wrapper for Fetch API handlers that deduplicates requests by `Idempotency-Key`: it
  * stores the handler's response, and replays it to duplicates. A response that invites a retry,
  * such as 5xx, 429, 408 or 401, is not stored, so the retry runs the handler again, as it does
- * after a crash. By default only POST and PATCH are deduplicated, and they get 400 without a key
- * and 403 without a principal.
+ * after a crash. Under the manual takeover policy, such a retry may need an operator first. By
+ * default only POST and PATCH are deduplicated, and they get 400 without a key and 403 without a
+ * principal.
  *
  * `service` names your service, and becomes part of the records' scopes. `principal` returns the ID
  * of the authenticated user or tenant, each of which has its own keys. It must not read the body.

@@ -27,8 +27,8 @@
  *   last heartbeat that was answered, on a clock that includes sleep, and a tenth of the lease is left
  *   as a margin.
  * - No heartbeat is sent after a lease was closed, completed or released.
- * - A record whose action ran, or may have run ({@link Unsure}), is never released. `ending.ts`
- *   alone decides how a lease ends without a result.
+ * - The client never releases a record whose `once` action returned or threw {@link Unsure}.
+ *   `ending.ts` alone decides how a lease ends without a result.
  * - A credential is sent over TLS only, and is in no error or log.
  *
  * Caveats:

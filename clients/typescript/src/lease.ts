@@ -132,7 +132,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Whether an earlier attempt may have run the action. If true, check for its side effect before
-   * you repeat it. If that check throws, the next holder also sees `mayHaveRun`.
+   * you repeat it. If that check throws, the next holder also sees `mayHaveRun`, unless `onError`
+   * is "release".
    *
    * This is true after a takeover from another holder, and when the same attempt ID resumed its
    * lease after a crash or a lost response. It is false if the earlier attempt's record was
@@ -143,9 +144,9 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * A signal that aborts with a {@link LeaseLost} when the lease is lost, before another caller can
-   * acquire it. It also aborts when you complete or release the lease. Pass it to `fetch` and other
-   * cancellable work.
+   * A signal that aborts with a {@link LeaseLost} when the lease is found lost, and before it can
+   * expire on the cluster. It also aborts when you complete or release the lease. Pass it to
+   * `fetch` and other cancellable work. Under the middleware's option `fallback`, it never aborts.
    *
    * A signal cannot abort while the event loop is blocked or the machine is suspended, but the next
    * read of `lease.lost` returns an aborted signal. If a complete was refused and the lease is
@@ -157,7 +158,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Throws {@link LeaseLost} if the lease is lost, or you have completed or released it. It reads
-   * the clock, so it also works in code that blocks the event loop.
+   * the clock, so it also works in code that blocks the event loop. Under the middleware's option
+   * `fallback`, it never throws.
    */
   check(): void {
     if (this.#grant.hidesLoss === true) {
@@ -392,7 +394,10 @@ export class Lease implements AsyncDisposable {
     return this.#vacate("release", limits) as Promise<Released>;
   }
 
-  /** Stops the heartbeats without notifying the cluster, so that the lease expires. */
+  /**
+   * Stops the heartbeats without notifying the cluster, so that the lease expires. Disposing of the
+   * lease before then can still release it: call {@link keep} to prevent that.
+   */
   close(): void {
     this.#beats.stop();
   }

@@ -28,8 +28,9 @@ const CLOSE_PART = 3;
 
 export interface LockOptions {
   /**
-   * How long to wait for the lock before the call throws `AlreadyInProgress`. By default there is
-   * no limit. With 0, the call does not wait.
+   * How long to wait for the lock before the call throws `AlreadyInProgress`. With 0, the call does
+   * not wait. By default there is no limit, and the wait also continues through an outage. With a
+   * limit, an outage can throw `Unavailable` or `OutcomeUnknown`.
    */
   readonly timeoutMs?: number | undefined;
   /**

@@ -59,10 +59,12 @@ export interface ManyOptions<Item, T> extends Omit<
  * The outcome of one item of `onceMany` or `onceTogether`:
  *
  * - "ran": this call ran the action. If `error` is set, its `value` is not stored, or not yet.
- * - "replayed": an earlier call ran the action. If `error` is set, its result is not available.
+ * - "replayed": the action ran in an earlier call, or for an earlier item with the same key. If
+ *   `error` is set, its result is not available.
  * - "in_progress": another caller holds the lease, or has locked the item's receipt. `error` is an
  *   `OutcomeUnknown` if an earlier try of the acquire got no response.
- * - "failed": the action threw an error, or never started.
+ * - "failed": the action threw an error or never started, or `lease.receiptError` prevented its
+ *   completion.
  */
 export type ItemOutcome<T> =
   | { readonly outcome: "ran"; readonly value: T; readonly error?: NotRecorded }

@@ -33,7 +33,7 @@ export interface AcquireOptions extends CallOptions {
   readonly leaseMs?: number | undefined;
   /**
    * How long the record is stored: 24 h by default. The TTL starts at the acquire, and restarts at
-   * completion. A duplicate that arrives after the TTL runs again.
+   * completion. A duplicate that arrives after a completed record's TTL runs the action again.
    */
   readonly ttlMs?: number | undefined;
   /**
@@ -49,8 +49,8 @@ export interface AcquireOptions extends CallOptions {
   readonly fingerprint?: string | undefined;
   /**
    * The attempt ID. Store it before the call, and pass it again after a crash to get the same lease
-   * back immediately. Two concurrent callers must never share an ID. The default is a new random
-   * ID.
+   * back, unless the record was completed, deleted or taken over meanwhile. Two concurrent callers
+   * must never share an ID. The default is a new random ID.
    */
   readonly attempt?: string | undefined;
 }

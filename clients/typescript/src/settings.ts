@@ -23,8 +23,8 @@ const LOCK_CONNECTIONS = 128;
 
 export interface ClientOptions {
   /**
-   * The time limit for one call, including its retries: 10 s by default. Time spent waiting for
-   * another holder does not count.
+   * The time limit for one command, such as an acquire, including its retries: 10 s by default. It
+   * limits neither an action nor the wait for another holder.
    */
   readonly timeoutMs?: number;
   /** The display name of the holder. The default is the host name and the process id. */
@@ -62,8 +62,8 @@ export interface ClientOptions {
    */
   readonly clusterId?: string;
   /**
-   * Whether requests go directly to the leader once its address is known. The default is true,
-   * unless an endpoint starts with `https://`, which may be a gateway.
+   * Whether requests go directly to the leader once its address is known. The default is true. An
+   * `https://` endpoint always turns this off, because it may be a gateway.
    */
   readonly followLeader?: boolean;
   /**

@@ -219,7 +219,7 @@ export class TestCluster implements AsyncDisposable {
     return faults.find((fault) => fault.id === id)?.fired ?? 0;
   }
 
-  /** Removes all faults. */
+  /** Removes all request faults. It does not end a leader fault, such as {@link crashLeader}. */
   async clearFaults(): Promise<void> {
     await this.call("DELETE", "faults");
   }

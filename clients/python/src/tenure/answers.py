@@ -91,7 +91,8 @@ class Acquired:
     """The previous holder, if this acquire took over its expired or abandoned lease."""
     at: At
     attempt: str
-    """The attempt ID. Acquiring again with this ID returns the same lease."""
+    """The attempt ID. Acquiring again with this ID returns the same lease, while this attempt still
+    holds the record."""
     sent_at: float = field(default=0.0, compare=False)
     """When the request was sent, in seconds on the local clock :func:`tenure.clock.now`. The lease
     began no earlier than that."""

@@ -18,7 +18,8 @@ NEVER_MS = 2**53 - 1
 Ending = Literal["release", "abandon", "keep"]
 """How a lease ends without a result. "release" deletes the record, so the next caller runs the
 action as if it were the first. "abandon" ends the lease at once, and the next holder sees
-``may_have_run``. "keep" lets the lease expire, and then the next holder sees ``may_have_run``."""
+``may_have_run``. "keep" lets the lease expire, and then the next holder sees ``may_have_run``. In a
+manual scope, an abandoned or expired lease waits for an operator."""
 
 
 class Cause(enum.Enum):

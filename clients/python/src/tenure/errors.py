@@ -233,9 +233,10 @@ class NotRecorded(TenureError):
     """The action ran and returned ``value``, but the cluster has not confirmed that the result is
     stored. Do not run the action again: use ``value``.
 
-    ``__cause__`` is the reason, and ``token`` is the lease's fencing token. If a retry can help,
-    the client keeps the lease and retries in the background for up to ``record_within`` (5 minutes
-    by default). Closing the client and exiting the process both wait for those retries.
+    ``__cause__`` is the reason, and ``token`` is the lease's fencing token. Unless the lease is
+    lost, or the result is too large or not serializable, the client keeps the lease and retries in
+    the background for up to ``record_within`` (5 minutes by default). Closing the client and
+    exiting the process both wait for those retries.
     """
 
     def __init__(self, detail: str, *, value: object, token: int, can_commit: bool) -> None:

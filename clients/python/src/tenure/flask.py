@@ -25,7 +25,8 @@ class Idempotency:
     header. The first request runs the view, and its response is stored. A retry gets the stored
     response without running the view. By default, a request without a key gets 400. A response that
     invites a retry, such as 5xx, 429, 408 or 401, is not stored, so the retry runs the view again,
-    as it does after a crash.
+    as it does after a crash. Under the manual takeover policy, such a retry may need an operator
+    first.
 
     Creating the extension installs it::
 

@@ -99,15 +99,17 @@ class Held:
 
     def keep(self) -> None:
         """Makes the lease expire by itself if the action or ``with`` block ends without a result,
-        instead of being released or abandoned at once. Other callers are blocked until it expires,
-        and then see ``may_have_run``. Call this method if work may continue in the background. If
-        the action returns a result, that is still stored."""
+        instead of being released or abandoned at once. Other callers are blocked until it expires
+        (in a manual scope, until an operator resolves it), and the next holder sees
+        ``may_have_run``. Call this method if work may continue in the background. If the action
+        returns a result, that is still stored."""
         self._holding.keep()
 
     def response_failed(self) -> None:
         """Tells the ``Idempotency-Key`` middleware that the current response is incomplete, for a
-        stream whose error the middleware cannot see. The response is not stored, and a retry runs
-        the handler again with :attr:`may_have_run`. Call this method before the stream ends."""
+        stream whose error the middleware cannot see. The response is not stored, and a retry that
+        runs the handler again sees :attr:`may_have_run`. Call this method before the stream
+        ends."""
         self._holding.break_response()
 
     def close(self) -> None:
@@ -142,7 +144,7 @@ class Held:
 
         - ``step``: a name that distinguishes several transactions under one lease.
         - ``wait``: how long to wait for another holder's open transaction. The default is 5
-          seconds.
+          seconds. MySQL, unlike MariaDB, uses the connection's lock timeout instead.
         - ``codec`` or ``returns``: the serializer, or the result's type for the JSON codec. The
           default is the codec of the call that has the lease. If that is the JSON codec, the return
           annotation of ``body`` gives the type.
@@ -188,7 +190,8 @@ class Held:
 
         Raises :class:`FingerprintMismatch` if the receipt belongs to a different request, and
         :class:`AlreadyInProgress` if another holder's transaction stays open for ``wait`` seconds
-        (5 by default). :meth:`transaction` describes the other options.
+        (5 by default; MySQL uses the connection's lock timeout). :meth:`transaction` describes the
+        other options.
         """
         work: drivers.Work[T] = self._transaction(
             body, step, wait, codec, returns, schema, join, isolation

@@ -51,8 +51,9 @@ class NotKept:
 
 @dataclass(frozen=True)
 class Busy:
-    """The outcome of an item of ``once_many`` that another caller is processing, so its action did
-    not run here. That caller may still fail, so redeliver the item later."""
+    """The outcome of an item of ``once_many`` that another caller is processing. Its action did not
+    start here, or found its SQL receipt locked. That caller may still fail, so redeliver the item
+    later."""
 
     error: AlreadyInProgress
 

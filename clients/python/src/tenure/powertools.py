@@ -81,9 +81,9 @@ class TenurePersistenceLayer(BasePersistenceLayer):
     its records in a Tenure cluster, under ``scope``.
 
     An invocation's lease lasts as long as its remaining Lambda time. If no Lambda context was
-    registered, it lasts ``lease`` seconds. The default is then the record's whole expiry time, as
-    in Powertools' other stores, so a crashed invocation blocks retries for that long. Give
-    ``client`` a ``timeout`` that is shorter than the Lambda function's.
+    registered, it lasts ``lease`` seconds. The default is then the record's whole expiry time (at
+    most 24 hours), as in Powertools' other stores, so a crashed invocation blocks retries for that
+    long. Give ``client`` a ``timeout`` that is shorter than the Lambda function's.
     """
 
     def __init__(
@@ -125,8 +125,8 @@ class TenurePersistenceLayer(BasePersistenceLayer):
 
     def save_success(self, data: dict[str, Any], result: dict[str, Any]) -> None:
         """Stores ``result`` as the response to the event ``data``. Powertools calls this method
-        after the function returns. If the result cannot be stored, the record is completed without
-        it, so the function does not run again."""
+        after the function returns. If the result is too large or cannot be serialized, the method
+        raises, and completes the record without it, so the function does not run again."""
         invocation = self._take(data)
         with self._serving(invocation):
             try:
@@ -138,10 +138,10 @@ class TenurePersistenceLayer(BasePersistenceLayer):
                 raise
 
     def delete_record(self, data: dict[str, Any], exception: Exception) -> None:
-        """Ends the lease for the event ``data`` without a result, so that a retry runs the function
-        again. Powertools calls this method after the function raises ``exception``. The record is
-        deleted, unless the function may have had its side effect, as after
-        :class:`tenure.Unsure`."""
+        """Ends the lease for the event ``data`` without a result. Powertools calls this method
+        after the function raises ``exception``. Normally the record is deleted, so that a retry
+        runs the function again. After :class:`tenure.Unsure` the lease must expire first, and in a
+        manual scope an operator must resolve it."""
         invocation = self._take(data)
         if invocation.holding is not None:
             self._client._connections().drive(invocation.holding.end(cause_of(exception)))

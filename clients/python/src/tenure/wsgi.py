@@ -35,7 +35,8 @@ class Idempotency:
     header. The first request runs ``app``, and its response is stored. A retry gets the stored
     response without running ``app``, or 409 while the first request is still running. By default, a
     request without a key gets 400. A response that invites a retry, such as 5xx, 429, 408 or 401,
-    is not stored, so the retry runs the handler again, as it does after a crash.
+    is not stored, so the retry runs the handler again, as it does after a crash. Under the manual
+    takeover policy, such a retry may need an operator first.
 
     ``service`` is a name that separates this application's keys from those of others. ``principal``
     returns the ID of the user who sent a request, or None, which by default gets 403. Each user has

@@ -76,7 +76,7 @@ export interface IdempotencyOptions<R = unknown> {
    * Decides by its status whether a response is stored and replayed. By default every response is,
    * except those that ask the client to retry: 307, 308, 401, 407, 408, 419, 421, 425, 429, 499,
    * 5xx, a 4xx with `Retry-After`, and Tenure's own retryable errors. A response that is not stored
-   * is sent unchanged, and a retry runs the handler again. With `receipt`, declining a success
+   * is sent unchanged, and a retry can run the handler again. With `receipt`, declining a success
    * rolls its writes back and responds with 500.
    *
    * Store every status that can follow a side effect that must not be repeated.
@@ -148,7 +148,8 @@ export interface IdempotencyOptions<R = unknown> {
   readonly leaseMs?: number;
   /**
    * How long a response is stored for replay: 24 h by default. Tell your API's clients, because a
-   * later retry runs the handler again.
+   * later retry runs the handler again, unless the option `receipt` still has the response in your
+   * database.
    */
   readonly ttlMs?: number;
   /**

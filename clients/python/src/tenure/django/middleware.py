@@ -1,4 +1,4 @@
-"""Runs each request with an ``Idempotency-Key`` exactly once: the view runs in a transaction, and
+"""Deduplicates Django requests by their ``Idempotency-Key``: the view runs in a transaction, and
 its response commits in that transaction as the receipt. It works under WSGI and ASGI."""
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Idempotency:
     commit exactly once. A retry gets the stored response without running the view. By default, a
     request without a key gets 400, and an anonymous one 403. A response that invites a retry, such
     as 5xx, 429, 408 or 401, is not stored, so the retry runs the view again, as it does after a
-    crash.
+    crash. Under the manual takeover policy, such a retry may need an operator first.
 
     Put the class last in MIDDLEWARE, and configure it with the dict TENURE_IDEMPOTENCY:
 

@@ -58,14 +58,15 @@ class Options:
     gets 400. By default, both forms are accepted as the same key."""
     stores: Callable[[int], bool] = is_last_word
     """Decides from a response's status whether to store the response. If it is not stored, a retry
-    runs the handler again. The default stores 2xx to 4xx, except responses that ask for a retry,
+    can run the handler again. The default stores 2xx to 4xx, except responses that ask for a retry,
     such as 401, 429 or a 4xx with ``Retry-After``."""
     lease: Duration = LEASE
     """How many seconds a request's lease lasts without a heartbeat, 30 by default. After a crash,
-    retries get 409 for up to this long."""
+    retries get 409 for up to this long, or in a manual scope until an operator resolves the
+    record."""
     ttl: Duration | None = None
     """How many seconds a response is stored, 24 hours by default. A later retry runs the handler
-    again."""
+    again, unless it finds a whole-request receipt in your SQL database."""
     wait: Duration = WAIT
     """How many seconds a duplicate waits for the response of a request that is still running,
     before it gets 409. The default is 0."""

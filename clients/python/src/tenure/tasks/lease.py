@@ -99,8 +99,8 @@ class AsyncLease(Held):
     blocked.
 
     Call :meth:`complete` to store a result. Otherwise, a normal exit deletes the record, unless you
-    called :meth:`keep` or committed a receipt with this lease. After an exception, the ``on_error``
-    option of :meth:`AsyncClient.lease` applies.
+    called :meth:`keep`, committed a receipt with this lease, or lost the lease. After an exception,
+    the ``on_error`` option of :meth:`AsyncClient.lease` applies.
     """
 
     if TYPE_CHECKING:
@@ -145,8 +145,8 @@ class AsyncLease(Held):
         the record without a result. If the caller is cancelled, the client still stores the result
         in the background.
 
-        Raises :class:`LeaseLost` if another caller has taken over. After :class:`PayloadTooLarge`,
-        call again with a smaller payload.
+        Raises :class:`LeaseLost` if the record was taken over or deleted. After
+        :class:`PayloadTooLarge`, call again with a smaller payload.
         """
         return _result(self._start(self._complete(payload, ttl, timeout)))
 

@@ -81,7 +81,7 @@ class Client(Settings):
     - ``holder``: the display name on this client's leases. The default is ``hostname:pid``.
     - ``cluster_id``: the ID of the only cluster to use. The default is the first one reached.
     - ``follow_leader``: whether to send requests directly to the leader, even if it is not among
-      the endpoints. The default is true.
+      the endpoints. The default is true. An ``https://`` endpoint turns this off.
     - ``region`` (or TENURE_REGION): sends calls to the nearest endpoint in this region, which
       serves duplicates without a round trip to the leader.
     - ``codec``: serializes the results of :meth:`once`. The default is JSON.
@@ -357,8 +357,8 @@ class Client(Settings):
     ) -> Lease:
         """Acquires the lease on a record, for use as a context manager. Inside the block, the
         client extends the lease with heartbeats. Call the lease's ``complete`` there to store a
-        result: a normal exit without a result deletes the record, unless you called ``keep`` or
-        committed a receipt.
+        result: a normal exit without a result deletes the record, unless you called ``keep``,
+        committed a receipt or lost the lease.
 
         Raises :class:`AlreadyComplete`, with the stored result, if the action has already
         completed. Raises :class:`AlreadyInProgress` if another caller still holds the lease after
@@ -370,7 +370,7 @@ class Client(Settings):
           heartbeats are sent outside the block.
         - ``ttl``: how long the result is stored. The default is 24 hours.
         - ``attempt``: an ID for this try. A caller that saves the ID, and passes it again after a
-          crash, gets its own lease back.
+          crash, gets its own lease back if that attempt still holds the record.
         - ``on_error``: what happens if the block raises. "release" deletes the record, "abandon"
           ends the lease so that the next holder sees ``may_have_run``, and "keep" lets the lease
           expire. The default is to release, but to abandon if an earlier run may have had its side
@@ -533,7 +533,7 @@ class Client(Settings):
           ``may_have_run`` is false.
         - ``fingerprint``: a hash of the request, such as ``tenure.fingerprint(request)``.
         - ``attempt``: an ID for this try. A caller that saves the ID, and passes it again after a
-          crash, gets its own lease back.
+          crash, gets its own lease back if that attempt still holds the record.
         - ``codec`` or ``returns``: the serializer, or the result's type for the default JSON codec.
           The type defaults to the return annotation of ``fn``.
         - ``shrink``: a function that makes a smaller value to store, if the result is too large.
@@ -671,8 +671,8 @@ class Client(Settings):
     ) -> Outcomes[Any]:
         """Runs ``action`` for each item whose key has not completed yet, such as the messages from
         one poll of a queue, and stores the results. ``key`` returns an item's key. If the action
-        raises or the process dies, a later call runs that item again. The requests to the cluster
-        are batched.
+        raises or the process dies, a later call runs that item again, unless the scope's takeover
+        policy is manual. The requests to the cluster are batched.
 
         The action runs for one new item at a time, in order, and a failure does not stop the later
         items. Items with the same key run once. An item does not start if its lease was lost. With

@@ -53,10 +53,10 @@ class Lease(Held, SignalSafe):
     heartbeats extend the lease only inside the block.
 
     Call :meth:`complete` to store a result. Otherwise, a normal exit deletes the record, unless you
-    called :meth:`keep` or committed a receipt with this lease. After an exception, the ``on_error``
-    option of :meth:`Client.lease` applies. If the cluster is unreachable on exit, the exit raises
-    nothing. The client retries a failed ``complete`` in the background, and also a release or
-    abandon unless you passed your own ``attempt``.
+    called :meth:`keep`, committed a receipt with this lease, or lost the lease. After an exception,
+    the ``on_error`` option of :meth:`Client.lease` applies. If the cluster is unreachable on exit,
+    the exit raises nothing. The client retries a failed ``complete`` in the background, and also a
+    release or abandon unless you passed your own ``attempt``.
 
     The lease belongs to the process that entered the block. A forked child that leaves the block
     changes nothing.
@@ -100,7 +100,7 @@ class Lease(Held, SignalSafe):
         for ``ttl`` seconds (by default, the TTL of the acquire). A ``payload`` of None completes
         the record without a result. The event ``lost`` is set before the request is sent.
 
-        Raises :class:`LeaseLost` if another caller has taken over. Any other error whose
+        Raises :class:`LeaseLost` if the record was taken over or deleted. Any other error whose
         ``can_commit`` is false does not end the lease. After :class:`PayloadTooLarge`, call again
         with a smaller payload. If you do not, the record is completed without its result, and
         duplicates of ``once`` raise :class:`ResultNotKept`.
