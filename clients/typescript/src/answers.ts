@@ -44,7 +44,11 @@ export const Payload = {
     return { body, type: "text/plain; charset=utf-8", attributes: {} };
   },
 
-  /** Creates a JSON payload. Throws a TypeError if JSON would lose part of the value. */
+  /**
+   * Creates a JSON payload. As in `JSON.stringify`, a `Date` becomes a string, and undefined is
+   * dropped from an object and becomes null in an array. Throws a TypeError for a value without a
+   * JSON form, such as NaN, a bigint, bytes or a `Map`.
+   */
   ofJson(value: unknown): Payload {
     const body = toUtf8(toJson(value));
     return { body, type: "application/json", attributes: {} };

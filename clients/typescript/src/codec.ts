@@ -25,8 +25,9 @@ export interface Codec {
    */
   encode(value: unknown): Payload | null;
   /**
-   * Deserializes a stored result. `payload` is null if the record has no result. Throws if the
-   * payload cannot be decoded.
+   * Deserializes a stored result. `payload` is null if the record has no result. Throw if the
+   * payload cannot be decoded: `once` then throws `NoResult`, except that for a null payload its
+   * result is undefined.
    */
   decode(payload: Payload | null): unknown;
 }
@@ -34,8 +35,9 @@ export interface Codec {
 /**
  * The default codec, which stores results as JSON. A bigint, a `Date`, a `Uint8Array` and a
  * `Buffer` keep their types in a replay. Any other value with `toJSON` is replayed as what `toJSON`
- * returns. The codec throws for a value that JSON would lose, such as a `Map` or a `Response`, and
- * for a stored number that JavaScript would round.
+ * returns. Other classes are not restored, and undefined is dropped from an object and becomes null
+ * in an array. The codec throws for a value without a JSON form, such as NaN, a `Map` or a
+ * `Response`, and for a stored number that JavaScript would round.
  *
  * An action that returns nothing leaves no payload, and a record without one reads as undefined.
  */
@@ -69,7 +71,8 @@ export function jsonWith({ dates = "date" }: { readonly dates?: "date" | "text" 
 
 /**
  * Creates a codec that stores plain JSON, and restores the types that `shape` describes when it
- * decodes. Use it for classes, and for results that other languages store:
+ * decodes. Encoding throws for a bigint or bytes that `shape` does not name. Use the codec for
+ * classes, and for results that other languages store:
  *
  *     jsonOf({ id: BigInt, paidAt: Date, receipts: [Uint8Array] })
  */

@@ -44,8 +44,9 @@ const PORTABLE: Form = {
 
 /**
  * Hashes a request, to detect a key that is reused for a different request. Returns the SHA-256 of
- * the value's JSON with sorted keys. An undefined property counts as missing. Rejects with a
- * TypeError for a value that JSON cannot represent unambiguously.
+ * the value's JSON with sorted keys. An undefined property counts as missing, and a `Date` as its
+ * ISO string. Rejects with a TypeError for a value without a JSON form, such as NaN, a bigint or a
+ * `Map`.
  *
  * Services in several languages need {@link portableFingerprint}.
  */
@@ -55,8 +56,9 @@ export async function fingerprint(value: unknown): Promise<string> {
 
 /**
  * Hashes a request, to detect a key that is reused for a different request. Returns the SHA-256 of
- * the value's canonical JSON (RFC 8785), which is the same in every language's client. Rejects with
- * a TypeError for a value that is not plain JSON, or an integer beyond ±(2^53 - 1).
+ * the value's canonical JSON (RFC 8785), which is the same in every language's client. An undefined
+ * property counts as missing. Rejects with a TypeError for a value without a portable form, such as
+ * NaN, a `Date` or bytes. Pass integers beyond ±(2^53 - 1) as strings.
  */
 export async function portableFingerprint(value: unknown): Promise<string> {
   return sha256(write(PORTABLE.prepare(value, ""), PORTABLE, []));

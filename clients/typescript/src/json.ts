@@ -1,4 +1,7 @@
-/** JSON that loses nothing: it throws where `JSON.stringify` and `JSON.parse` give another value. */
+/**
+ * Writes JSON as `JSON.stringify` does, but throws for values such as NaN, a function or a `Map`,
+ * whose contents would be lost.
+ */
 
 import { toBase64 } from "./bytes.js";
 import { type Shape, namesBytes, shapeOf } from "./shape.js";

@@ -43,8 +43,8 @@ export interface ReceiptOptions extends TransactionOptions {
 
 /**
  * Runs `body` in a database transaction, and commits its result in that transaction as a receipt
- * row. It needs no cluster. If the scope and key already have a receipt, even one from
- * `lease.transaction`, returns its result without running `body`. The default codec is `json`.
+ * row. It needs no cluster. If the scope and key already have a receipt for this `step`, even one
+ * from `lease.transaction`, returns its result without running `body`. The default codec is `json`.
  */
 export function transaction<T, Tx>(
   db: ReceiptAdapter<Tx>,
@@ -62,8 +62,8 @@ export function transaction<T, C extends PgClient = PgClient>(
 ): Promise<T>;
 /**
  * Runs `body` in a savepoint of `tx`, the request's transaction from `transactionOf`, and writes
- * its result there as a receipt. If the scope and key already have a receipt, returns its result
- * without running `body`. The writes commit when the request commits.
+ * its result there as a receipt. If the scope and key already have a receipt for this `step`,
+ * returns its result without running `body`. The writes commit when the request commits.
  */
 export function transaction<T, Tx extends object>(
   tx: Tx,

@@ -13,7 +13,8 @@ const RFC_3339 = /^([+-]\d\d)?\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d
  * - `BigInt`: an integer of any size, stored as a number of JSON.
  * - `Date`: stored as the text of RFC 3339. A Date has milliseconds, and drops further digits.
  * - `Uint8Array` or `Buffer`: stored as base64.
- * - A function makes the value from its JSON: the `parse` of a schema, or `(text) => new Decimal(text)`.
+ * - A function makes the value from its JSON: the `parse` of a schema, or
+ *   `(text) => new Decimal(text)`. It is called without `new`, so do not pass a class.
  * - `[shape]` is a list, and `{ name: shape }` an object. Members that it does not name are JSON.
  *
  * Null, and a member that is missing, fit every shape.

@@ -40,7 +40,8 @@ export interface TestClusterOptions {
   readonly binary?: string;
   /**
    * The HTTP addresses of a `tenure dev --test` to use instead of starting one. That cluster keeps
-   * running afterwards, with its records, clock and faults.
+   * running afterwards, with its records, clock and faults. `nodes` and `binary` are ignored, but
+   * `manualTime` applies.
    */
   readonly running?: readonly string[];
 }
@@ -82,7 +83,8 @@ export type Fault =
 /**
  * Starts an in-memory cluster for a test, and resolves when it is ready. It launches `tenure dev
  * --test` as a child process, from the option `binary`, TENURE_BIN, the PATH or the installed
- * server package. Call its `stop` at the end of the test, or declare it with `await using`.
+ * server package. With the option `running`, it attaches to that cluster instead, and does not
+ * reset it. Call the cluster's `stop` at the end of the test, or declare it with `await using`.
  */
 export async function startTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   const cluster = await (options.running?.length ? join(options.running) : start(options));
@@ -196,11 +198,14 @@ export class TestCluster implements AsyncDisposable {
    *
    * - `"lose_request"`: the connection breaks before the request arrives, and nothing happens.
    * - `"lose_answer"`: the request is carried out, and the connection breaks before its answer.
-   * - `{ answer: "no_leader" }`: the request gets this error code of the HTTP API.
+   * - `{ answer: "no_leader" }`: the request gets this error code of the HTTP API. For a code with
+   *   an unknown outcome, such as "outcome_unknown", the request is carried out first, unless you
+   *   add `commit: false`.
    * - `{ delay_ms: 500 }`: the request arrives late, by this much of the cluster's time.
    * - `{ repeat_after_ms: 500 }`: the request is carried out, and once more after this much of the
    *   cluster's time, as a duplicate that was stuck in the network.
-   * - `"steal"`: another holder, `test-thief`, takes over the record before the request arrives.
+   * - `"steal"`: another holder, `test-thief`, takes over the record before the request arrives. A
+   *   complete record is unchanged.
    */
   async fault(fault: Fault, on: On = {}): Promise<number> {
     const { skip, times, ...matching } = on;
@@ -219,7 +224,10 @@ export class TestCluster implements AsyncDisposable {
     return faults.find((fault) => fault.id === id)?.fired ?? 0;
   }
 
-  /** Removes all request faults. It does not end a leader fault, such as {@link crashLeader}. */
+  /**
+   * Removes all request faults, including those of other tests that share the cluster. It does not
+   * end a leader fault, such as {@link crashLeader}.
+   */
   async clearFaults(): Promise<void> {
     await this.call("DELETE", "faults");
   }
@@ -235,8 +243,8 @@ export class TestCluster implements AsyncDisposable {
 
   /**
    * Crashes, isolates or pauses the current leader for `forMs` (at most 10 min), or transfers its
-   * leadership. Returns that node's ID without waiting for a new leader or the recovery. Rejects
-   * unless the cluster has at least 3 nodes.
+   * leadership. Returns that node's ID without waiting for the cluster to recover. Rejects unless
+   * the cluster has at least 3 nodes.
    */
   async leader(fault: "crash" | "isolate" | "pause" | "transfer", forMs = 1000): Promise<number> {
     const body = { do: fault, for_ms: forMs };

@@ -54,8 +54,10 @@ class Payload:
 
     @classmethod
     def of_json(cls, value: object) -> Payload:
-        """Returns an ``application/json`` payload with ``value`` serialized as JSON. Raises
-        TypeError if ``value`` is not serializable, and ValueError for NaN or an infinity."""
+        """Returns an ``application/json`` payload with ``value`` serialized as by the ``json``
+        module: tuples become arrays, and dict keys become strings. Raises TypeError for a value
+        that the module does not support, such as a datetime or a Decimal, and ValueError for NaN or
+        an infinity."""
         return cls(_ENCODER.encode(value).encode(), "application/json")
 
 

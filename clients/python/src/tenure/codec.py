@@ -70,9 +70,10 @@ class Json:
     """The default codec, which stores results as JSON. ``returns`` is the type of the results.
 
     Without ``returns``, it supports None, bools, numbers, strings, decimals, dates, times,
-    timedeltas, UUIDs and bytes, and lists, tuples and dicts of these. With ``returns``, it also
-    supports dataclasses, attrs classes, pydantic models, protobuf messages, named tuples, enums,
-    sets, paths and IP addresses.
+    timedeltas, UUIDs and bytes, and lists, tuples and dicts of these. Dict keys must then be
+    strings, ints, floats, bools or None, and an ``IntEnum`` or a named tuple is decoded as a plain
+    int or tuple. With ``returns``, it also supports dataclasses, attrs classes, pydantic models,
+    protobuf messages, named tuples, enums, sets, paths and IP addresses.
 
     A ``ZoneInfo`` time zone is decoded as a fixed offset. A field that its class excludes on
     purpose is decoded as its default: for example, pydantic's ``exclude=True`` and private

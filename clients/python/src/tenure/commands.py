@@ -82,7 +82,7 @@ class Acquire:
     """The display name that other callers see. The default is the client's ``holder``."""
     fingerprint: str | None = None
     """A hash of the request, as 16 to 128 hex digits, which detects a key that is reused for a
-    different request."""
+    different request. It is not checked on a takeover."""
     not_after_ms: int | None = None
     """A deadline in milliseconds of cluster time. After it, the command fails with
     :class:`TooLate`."""
@@ -123,8 +123,9 @@ class AcquireLock(Acquire):
 @dataclass(frozen=True)
 class Complete:
     """A command for ``Client.batch`` that stores ``payload`` as the result of a record's action,
-    and ends the lease. A ``payload`` of None completes the record without a result. It fails with
-    :class:`LeaseLost` if ``token`` no longer holds the record."""
+    and ends the lease. A ``payload`` of None completes the record without a result. Repeating a
+    successful complete changes nothing. Otherwise the command fails with :class:`LeaseLost` if
+    ``token`` no longer holds the record."""
 
     scope: str
     key: Key

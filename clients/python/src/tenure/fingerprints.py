@@ -15,9 +15,9 @@ def fingerprint(value: object) -> str:
     """Hashes a request for the ``fingerprint`` option, which detects a key that is reused for a
     different request. Returns the hex SHA-256 of ``value`` as JSON with sorted keys.
 
-    Raises TypeError or ValueError if ``value`` is not serializable as JSON. Numeric dict keys count
-    as strings, so ``{1: 2}`` and ``{"1": 2}`` have one hash. If clients in other languages share
-    the keys, use :func:`portable_fingerprint`.
+    Raises TypeError or ValueError if ``value`` is not serializable as JSON. ``10`` and ``10.0``
+    have different hashes. Use strings as dict keys: numeric keys are written as strings, but sorted
+    as numbers. If clients in other languages share the keys, use :func:`portable_fingerprint`.
 
     >>> fingerprint({"to": "a@example.org", "cents": 990})[:16]
     '6bb89e7eacbae8d5'

@@ -48,8 +48,8 @@ def instrument(
     and for the requests of any middleware that uses it. Call this function once, at startup.
 
     The providers default to the global ones. Spans omit idempotency keys, unless ``include_keys``
-    adds them as the attribute ``tenure.key``. An exception from the SDK is logged, and never fails
-    a call.
+    adds them as the attribute ``tenure.key``. An exception from the SDK never fails a call, and is
+    logged once per exception type.
     """
     tracer = trace.get_tracer("tenure", tracer_provider=tracer_provider)
     meter = metrics.get_meter("tenure", meter_provider=meter_provider)

@@ -59,7 +59,9 @@ class Cluster:
     ``manual_time``, the cluster's clock moves only when you call :meth:`advance`.
 
     To use a ``tenure dev --test`` that is already running, pass its HTTP addresses as ``running``.
-    That cluster is not stopped on exit, and keeps its records, clock and faults.
+    ``nodes`` and ``binary`` are then ignored. That cluster is never reset or stopped, and keeps its
+    records, clock and faults. On exit, all of its clients in this process still stop renewing
+    their leases, and drop their pending results.
     """
 
     def __init__(
@@ -179,7 +181,8 @@ class Cluster:
 
     def answer(self, code: str, op: str | None = None, **on: Any) -> int:
         """Injects a fault: the next matching request gets the HTTP API error ``code``, such as
-        "no_leader", as its response. Returns the fault's ID, for :meth:`fired`.
+        "no_leader", as its response. For a code with an unknown outcome, such as "outcome_unknown",
+        the request takes effect first. Returns the fault's ID, for :meth:`fired`.
 
         ``op`` restricts the fault to one operation, such as "acquire". ``on`` takes the filters
         ``scope``, ``key`` and ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.
@@ -207,8 +210,8 @@ class Cluster:
 
     def steal(self, scope: str, key: str, op: str | None = None, **on: Any) -> int:
         """Injects a fault: just before the next request for this scope and key, another holder
-        named ``test-thief`` takes over the record, so the current holder loses its lease. Returns
-        the fault's ID, for :meth:`fired`.
+        named ``test-thief`` takes over the record, so the current holder loses its lease. A
+        complete record is unchanged. Returns the fault's ID, for :meth:`fired`.
 
         ``op`` restricts the fault to one operation, such as "complete". ``on`` takes the filter
         ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.
@@ -238,8 +241,8 @@ class Cluster:
         return sum(found["fired"] for found in armed if found["id"] == fault)
 
     def clear_faults(self) -> None:
-        """Removes all request faults from the test cluster, so that later requests are processed
-        normally. It does not end a leader fault, such as :meth:`crash_leader`."""
+        """Removes all request faults from the test cluster, including those of other tests that
+        share it. It does not end a leader fault, such as :meth:`crash_leader`."""
         self.call("DELETE", "faults")
 
     def crash_leader(self, back_after: Seconds = 1) -> int:
@@ -250,11 +253,11 @@ class Cluster:
         return self.leader("crash", back_after)
 
     def leader(self, do: str, duration: Seconds = 1) -> int:
-        """Injects a fault into the current leader, and returns its node ID without waiting for a
-        new leader or the recovery. ``do`` is "crash" (a power failure), "isolate" (a network
-        partition from the other nodes) or "pause" (a frozen process), which end after ``duration``
-        seconds (at most 10 minutes), or "transfer" (another node becomes the leader). Raises
-        ValueError unless the cluster has at least 3 nodes."""
+        """Injects a fault into the current leader, and returns its node ID without waiting for the
+        cluster to recover. ``do`` is "crash" (a power failure), "isolate" (a network partition from
+        the other nodes) or "pause" (a frozen process), which end after ``duration`` seconds (at
+        most 10 minutes), or "transfer" (another node becomes the leader). Raises ValueError unless
+        the cluster has at least 3 nodes."""
         body = {"do": do, "for_ms": milliseconds(duration)}
         node: int = self.call("POST", "leader", body)["node"]
         return node

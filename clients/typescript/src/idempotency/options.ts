@@ -89,12 +89,14 @@ export interface IdempotencyOptions<R = unknown> {
   readonly store?: (response: Readonly<HandlerResponse>) => MaybePromise<boolean>;
   /**
    * Edits the `headers` and `body` of a response before it is stored, for example to remove a
-   * secret. The first client still gets the original.
+   * secret. The first client still gets the original. If `strip`, `store` or `stores` throws,
+   * retries get 409 without running the handler. With `receipt`, a success is instead rolled back
+   * and replaced with 500.
    */
   readonly strip?: (response: HandlerResponse) => MaybePromise<void>;
   /**
    * Returns the data that identifies a request, instead of its method, path, query and body. The
-   * data is hashed, and a request that reuses a key with a different hash gets 422.
+   * data is hashed, and a request gets 422 if its key's stored response has a different hash.
    */
   readonly fingerprint?: (request: R, body: Uint8Array) => MaybePromise<string | Uint8Array>;
   /**
@@ -105,7 +107,8 @@ export interface IdempotencyOptions<R = unknown> {
   /**
    * A database adapter or a `pg.Pool` that turns on whole-request receipts. The handler of each
    * deduplicated request then runs in a transaction, which `transactionOf` returns, and its
-   * response is committed together with its writes. A status of 400 or above rolls the writes back.
+   * response is committed together with its writes. A status of 400 or above rolls the writes back,
+   * and by default so do 307 and 308.
    */
   readonly receipt?: Db;
   /**
@@ -120,7 +123,7 @@ export interface IdempotencyOptions<R = unknown> {
   readonly isolation?: Isolation;
   /**
    * With `receipt`: the maximum number of open request transactions on the pool. By default one
-   * less than the pool's size, and no limit if the adapter does not know that size.
+   * less than the pool's size (at least 1), and no limit if the adapter does not know that size.
    */
   readonly transactionLimit?: number;
   /**
@@ -131,7 +134,7 @@ export interface IdempotencyOptions<R = unknown> {
   /**
    * With `receipt`: rolls back and responds with 500 if an error handler turns the handler's error
    * into a status below 400. By default the writes commit with that response, and a warning is
-   * logged. Express needs `reportErrors` for this.
+   * logged. Express needs `reportErrors` for this, and the option has no effect in `tenure/fetch`.
    */
   readonly rollbackOnError?: boolean;
   /**
@@ -142,8 +145,9 @@ export interface IdempotencyOptions<R = unknown> {
    */
   readonly fallback?: boolean | FallbackOptions;
   /**
-   * How long a handler's lease lasts without a heartbeat, and so how long retries wait after a
-   * crash: 30 s by default. It does not limit how long a handler may run.
+   * How long a handler's lease lasts without a heartbeat: 30 s by default. After a crash, retries
+   * get 409 for up to this long, or in a manual scope until an operator resolves the record. The
+   * lease does not limit how long a handler may run.
    */
   readonly leaseMs?: number;
   /**
@@ -187,7 +191,8 @@ export interface IdempotencyOptions<R = unknown> {
   /**
    * How long after a handler starts the middleware hides a client disconnect from it, so that the
    * handler finishes and its response is stored: 5 min by default. The hiding ends earlier once the
-   * response is stored, or exceeds `responseLimit`.
+   * response is stored, or exceeds `responseLimit`. With Express and Fastify, it applies only to
+   * HTTP/1.
    */
   readonly hideDisconnectMs?: number;
   /**

@@ -26,9 +26,10 @@ export interface Open {
 const ordinary = new Context<readonly Open[]>();
 
 /**
- * Runs `body` in the request's transaction if `db` is the `receipt` of the middleware and the request
- * has a key. Otherwise `body` gets an ordinary transaction, which commits before this resolves. Either
- * way, an error rolls back what `body` wrote, and a nested call becomes a savepoint.
+ * Runs `body` in the request's transaction if `db` is the `receipt` of the middleware and the
+ * request is deduplicated. Otherwise `body` gets an ordinary transaction, which commits before this
+ * resolves. Either way, an error rolls back what `body` wrote, and a nested call becomes a
+ * savepoint.
  */
 export function withTransaction<T, Tx>(
   db: ReceiptAdapter<Tx>,

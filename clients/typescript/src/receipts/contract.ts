@@ -24,9 +24,10 @@ const PAYLOAD: Payload = {
 };
 
 /**
- * Tests that an adapter commits, rolls back and isolates as receipts need. Throws an error that names
- * the case that has failed. It needs the table `tenure_receipts` and two connections, and no Tenure
- * cluster. It deletes the rows that it writes.
+ * Tests that an adapter commits, rolls back and isolates as receipts need. Throws an error that
+ * names the case that has failed. It needs the table `tenure_receipts` and two connections, and no
+ * Tenure cluster. It deletes the rows that it writes. It does not test `transactionAt` or
+ * `poolInfo`.
  */
 export async function checkAdapter<Tx>(adapter: ReceiptAdapter<Tx>): Promise<void> {
   const scope = `contract-${randomUuid()}`;

@@ -59,7 +59,8 @@ class Options:
     stores: Callable[[int], bool] = is_last_word
     """Decides from a response's status whether to store the response. If it is not stored, a retry
     can run the handler again. The default stores 2xx to 4xx, except responses that ask for a retry,
-    such as 401, 429 or a 4xx with ``Retry-After``."""
+    such as 401, 429 or a 4xx with ``Retry-After``. With whole-request receipts, declining a success
+    rolls its writes back and responds with 500."""
     lease: Duration = LEASE
     """How many seconds a request's lease lasts without a heartbeat, 30 by default. After a crash,
     retries get 409 for up to this long, or in a manual scope until an operator resolves the
@@ -87,18 +88,21 @@ class Options:
     strip: Callable[[Reply], Reply] | None = None
     """Returns the version of a response to store, for example without secrets. The first client
     still gets the original. If ``strip``, ``store`` or ``stores`` raises, the response is sent but
-    not stored, and its retry gets the error ``response_not_kept``."""
+    not stored, and its retry gets the error ``response_not_kept``. With whole-request receipts, a
+    success is instead rolled back and replaced with 500."""
     fingerprint: Callable[[Any, bytes], str | bytes] | None = None
-    """Returns the data that must be equal for a retry to count as the same request. Otherwise,
-    reusing the key gets 422. The function receives the ASGI scope, WSGI environ or Django request,
-    and the body. The default compares the method, path, query and body."""
+    """Returns the data that must be equal for a retry to count as the same request. A request gets
+    422 if its key's response was stored for different data. The function receives the ASGI scope,
+    WSGI environ or Django request, and the body. The default compares the method, path, query and
+    body."""
     refusal: Callable[[dict[str, Any]], tuple[str, str | bytes]] | None = None
     """Customizes the middleware's own error responses, such as 409 and 422. The function receives
     the problem details (RFC 9457) as a dict, and returns a content type and a body."""
     header: str = "Idempotency-Key"
     """The name of the request header that has the idempotency key."""
     retry_after: Duration = 1.0
-    """The maximum ``Retry-After`` in the middleware's own error responses, in seconds."""
+    """The maximum ``Retry-After`` in the middleware's own error responses, rounded up to whole
+    seconds (at least 1)."""
     running_limit: int | None = None
     """The maximum number of deduplicated requests that run, or wait for their lease, at a time.
     Further requests get 503. By default there is no limit."""
@@ -109,19 +113,20 @@ class Options:
     ``receipt``."""
     fallback: bool | Fallback | Mapping[str, Any] = False
     """Whether requests run without a lease while the cluster is unavailable, deduplicated only by
-    their receipts in your SQL database. By default they get 503. Pass True, a :class:`Fallback` or
-    a dict of its fields. Requires whole-request receipts."""
+    their receipts in your SQL database. Such requests cannot see a record that has no receipt, or a
+    manual takeover policy. By default they get 503. Pass True, a :class:`Fallback` or a dict of its
+    fields. Requires whole-request receipts."""
     transaction_limit: int | None = None
     """The maximum number of requests that have their SQL transaction open at a time. Further
-    requests queue. The default is the connection pool's size minus 1, if that size is known.
-    Requires whole-request receipts."""
+    requests queue. The default is the connection pool's maximum size minus 1 (at least 1), or no
+    limit if that size is unknown, as in the Django middleware. Requires whole-request receipts."""
     queue_timeout: Duration = 30.0
     """How many seconds a request queues because of ``transaction_limit`` before it gets 503.
     Applies only to whole-request receipts."""
     rollback_on_error: bool = False
     """Whether to roll back and respond with 500 if the handler raises, and an exception handler
     turns that into a successful response. By default the writes commit, with a warning. Requires
-    whole-request receipts."""
+    whole-request receipts, and Starlette, FastAPI or the Django middleware."""
     isolation: str | None = None
     """The isolation level of each request's SQL transaction: "read committed", "repeatable read" or
     "serializable". The default is the connection's level. Requires whole-request receipts."""
@@ -130,11 +135,12 @@ class Options:
     commit. Without a receipt, a crash can then repeat a request whose client saw success."""
     allow_anonymous: bool = False
     """Whether a request without a principal (an authenticated user) goes to the application without
-    deduplication, even if it has a key. By default it gets 403."""
+    deduplication, even if it has a key. By default it gets 403, or 400 if it has no key."""
     exclude: Collection[str] = ()
     """Patterns of paths that go straight to the application, without deduplication. A pattern must
     match the whole path as the client sent it, without the query. ``*`` matches any characters,
     including ``/``."""
     warn_unused_receipt: bool = True
     """Whether to log a warning, once per route, if a handler succeeds without using the request's
-    SQL transaction. The receipt protects none of that handler's writes."""
+    SQL transaction. The receipt protects none of that handler's writes. Applies only to the ASGI
+    middleware with ``receipt``."""

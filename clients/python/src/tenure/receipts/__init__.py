@@ -53,8 +53,8 @@ def transaction(
     join: bool | None = None,
     isolation: str | None = None,
 ) -> T:
-    """Calls ``body`` in a SQL transaction that commits at most once per scope and key, and returns
-    its result. It needs no lease and no Tenure cluster.
+    """Calls ``body`` in a SQL transaction that commits at most once per scope, key and ``step``,
+    and returns its result. It needs no lease and no Tenure cluster.
 
     The transaction also stores the result in a *receipt*, a row of the table ``tenure_receipts``. A
     duplicate returns that result without calling ``body``. A concurrent duplicate waits in the
@@ -91,8 +91,8 @@ async def atransaction(
     join: bool | None = None,
     isolation: str | None = None,
 ) -> T:
-    """Awaits ``body`` in a SQL transaction that commits at most once per scope and key, and returns
-    its result. It needs no lease and no Tenure cluster.
+    """Awaits ``body`` in a SQL transaction that commits at most once per scope, key and ``step``,
+    and returns its result. It needs no lease and no Tenure cluster.
 
     The transaction also stores the result in a *receipt*, a row of the table ``tenure_receipts``. A
     duplicate returns that result without calling ``body``. A concurrent duplicate waits in the

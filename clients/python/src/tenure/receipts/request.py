@@ -91,6 +91,9 @@ def keep_writes() -> None:
     example to count a failed login. By default, a middleware that runs the handler in a SQL
     transaction (a whole-request receipt) rolls the writes back after a 4xx. A 5xx still rolls back,
     as does a request whose transaction has already failed. Outside such a handler, the call does
-    nothing."""
+    nothing.
+
+    If the 4xx is not stored, such as 401 or 429, a retry repeats the writes that were kept.
+    """
     if (request := open_request()) is not None:
         request.keeps_writes = True
