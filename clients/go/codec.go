@@ -43,7 +43,7 @@ const (
 )
 
 // NotKept reports whether p is a marker that was stored instead of a result, because the result was
-// too large or could not be encoded.
+// too large or could not be encoded. It does not recognize the markers of the HTTP middleware.
 func (p *Payload) NotKept() bool {
 	if p == nil {
 		return false

@@ -81,7 +81,8 @@ type Config struct {
 
 	// StrictResults returns [ErrUnencodable] to the first caller if its result cannot be read back as
 	// the same value. The record is then completed without a result. By default that caller succeeds,
-	// with a warning and an [EventUnreplayable].
+	// with a warning and an [EventUnreplayable] if duplicates cannot get the result. With a codec
+	// other than [JSON], the only check is that decoding succeeds.
 	StrictResults bool
 
 	// CloseTimeout is how long [Client.Shutdown] waits in total for running [Client.Lock]

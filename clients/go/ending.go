@@ -26,9 +26,9 @@ var (
 	// ErrUnsure is for an action to return if its side effect may have happened, or may still
 	// happen. The lease is then left to expire instead of being released. See [Unsure].
 	ErrUnsure = errors.New("the action may have had its effect")
-	// ErrNotBegun is for an action to return if it certainly had no side effect. The lease is then
-	// released, even in a manual scope, unless an earlier attempt may have run: then it is abandoned.
-	// [Lease.End] lists all the rules.
+	// ErrNotBegun is for an action to return if it certainly had no side effect. It allows the
+	// lease to be released, even in a manual scope. The record still stays in some cases, for
+	// example after [Lease.Keep] or if an earlier attempt may have run: see [Lease.End].
 	ErrNotBegun = errors.New("the action has not begun")
 )
 

@@ -15,13 +15,12 @@ import (
 	"unicode/utf8"
 )
 
-// JSON is the default [Codec]. It is encoding/json, with an error wherever that would silently give
-// another value:
+// JSON is the default [Codec]. It is encoding/json, with these guards against silent data loss:
 //
 //   - It does not encode a text that is not UTF-8, or an unexported field that is set, unless that
 //     has the tag `json:"-"`, or is a mutex or the internal state of a protobuf message.
-//   - It does not decode a number into a float that would change its digits, or an object into a
-//     struct that has none of its members.
+//   - It does not decode a number of over 15 digits into a float that would change them, or a
+//     top-level object into a struct that has none of its fields.
 //   - A number in an interface value comes back as a [json.Number].
 //
 // struct{} stands for no result, as nil does. It is stored as null, and reads any result.

@@ -46,8 +46,9 @@ type Options struct {
 	// keys are also accepted.
 	Strict bool
 
-	// Lease is how long a handler's lease lasts without a heartbeat, and so how long retries wait
-	// after a crash. It does not limit how long a handler may run. The default is 30 s.
+	// Lease is how long a handler's lease lasts without a heartbeat, and so, with automatic
+	// takeover, how long retries stay blocked after a crash. It does not limit how long a handler
+	// may run. The default is 30 s.
 	Lease time.Duration
 	// TTL is how long a response is stored for replay. A retry after that time runs the handler again.
 	// The default is 24 h.
@@ -63,8 +64,8 @@ type Options struct {
 	// and a larger request gets 413. The default is 1 MiB.
 	RequestLimit int
 	// ResponseLimit is the maximum size of a stored response body, in bytes. A larger response is
-	// sent but not stored, and its retries get 409 response_not_kept. The default and the upper
-	// bound is 1 MiB.
+	// sent but not stored. If Store accepts it, its retries get 409 response_not_kept. The default
+	// and the upper bound is 1 MiB.
 	ResponseLimit int
 	// RunningLimit is the maximum number of deduplicated requests in progress, including those that
 	// wait for a lease. Further requests get 503. The default is 1024.
@@ -75,13 +76,14 @@ type Options struct {
 	UnstoredHeaders []string
 
 	// Fingerprint returns the data that identifies a request, instead of its method, path, query and
-	// body. The data is hashed, and a request that reuses a key with a different hash gets 422. A
+	// body. The data is hashed, and a request whose hash differs from that of its key's stored
+	// response gets 422. A takeover after a crash is not checked, except against a SQL receipt. A
 	// record that was stored without this option still matches an identical request.
 	Fingerprint func(r *http.Request, body []byte) []byte
-	// Store decides whether a response is stored and replayed. If not, a retry can run the handler
-	// again. The response's Body is nil if it is too large, or the connection was hijacked. Such a
-	// response cannot be replayed: if Store returns true, retries get 409 response_not_kept. The
-	// default is [Response.IsFinal].
+	// Store decides whether a handler's finished response is stored and replayed. If not, a retry
+	// can run the handler again. The response's Body is nil if it is too large, or the connection
+	// was hijacked. Such a response cannot be replayed: if Store returns true, retries get 409
+	// response_not_kept. The default is [Response.IsFinal].
 	Store func(*Response) bool
 	// Strip edits the Header and Body of a response before it is stored, for example to remove a
 	// secret. The first client still gets the original.
@@ -203,10 +205,10 @@ func (m *Middleware) Name(principal, key string) tenure.Name {
 	return tenure.Name{Scope: fmt.Sprintf("%s.%x", m.service, sha256.Sum256([]byte(principal))), Key: key}
 }
 
-// Drain shuts the middleware down gracefully: new requests with a key get 503. It waits until the
-// running handlers have ended and the responses sent under [Options.ReturnEarly] are stored or
-// given up, or until ctx ends. [http.Server.Shutdown] also waits for handlers, unless they run
-// behind an [http.TimeoutHandler] or their HTTP/2 connection is gone.
+// Drain shuts the middleware down gracefully: new requests that it would deduplicate get 503. It
+// waits until the running handlers have ended and the responses sent under [Options.ReturnEarly]
+// are stored or given up, or until ctx ends. [http.Server.Shutdown] also waits for handlers, unless
+// they run behind an [http.TimeoutHandler] or their HTTP/2 connection is gone.
 func (m *Middleware) Drain(ctx context.Context) error {
 	m.isDraining.Store(true)
 	if err := m.running.Wait(ctx); err != nil {
@@ -234,10 +236,10 @@ func LeaseFrom(ctx context.Context) *tenure.Lease {
 // policy, such a retry may need an operator first. By default only POST and PATCH are deduplicated,
 // and they get 400 without a key and 403 without a principal.
 //
-// The context of a deduplicated request is not cancelled when its client disconnects, because the
-// response is stored for the retry. It is cancelled when the lease is lost. It keeps its deadline,
-// except with [Options.IgnoreDeadline], and behind an [http.TimeoutHandler], which answers the
-// client by itself.
+// By default the context of a deduplicated request is not cancelled when its client disconnects,
+// because the response is stored for the retry. It is cancelled when the lease is lost. It keeps
+// its deadline, except with [Options.IgnoreDeadline], and behind an [http.TimeoutHandler], which
+// answers the client by itself.
 //
 // For echo and gin, use their adapters. As their middleware, Wrap does not store the errors that they
 // render. In gin it cannot see them, so it abandons the lease of any handler that writes nothing.

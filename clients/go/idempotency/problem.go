@@ -17,10 +17,12 @@ type Problem struct {
 	Detail    string `json:"detail"`
 	Code      string `json:"code"`
 	Retryable bool   `json:"retryable"`
-	// Outcome is "refused" if no handler ran for this request, and "unknown" if a handler may have
-	// had a side effect.
+	// Outcome is "refused" if no handler ran for this request, or if the handler's receipt was
+	// locked or belonged to a different request. It is "unknown" for other failures after the
+	// handler began. It says nothing about earlier requests with the same key.
 	Outcome string `json:"outcome"`
 	// ResponseStatus is the HTTP status of the original response, if Code is "response_not_kept".
+	// It is 0 if that status is unknown.
 	ResponseStatus int `json:"response_status,omitempty"`
 	// Expired means that the lease has expired in a manual scope, so that retries fail until an
 	// operator resolves the record.

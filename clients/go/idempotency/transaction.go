@@ -23,8 +23,9 @@ func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(c
 
 // Transaction runs body in a transaction of database/sql: with a receipt (the row that records a
 // committed transaction) if ctx belongs to a request with a lease, and otherwise an ordinary one.
-// The transaction commits when body returns nil, and rolls back after an error or a panic. The body
-// may also call [Tx.Commit] and [Tx.Rollback]. Name each further transaction of a request with
+// If the receipt already exists, body does not run, and the stored result is returned. The
+// transaction commits when body returns nil, and rolls back after an error or a panic. The body may
+// also call [Tx.Commit] and [Tx.Rollback]. Name each further transaction of a request with
 // [tenure.WithStep].
 //
 // A call on the same pool with the body's context becomes a savepoint, and ignores its options.
@@ -69,7 +70,7 @@ type Tx struct {
 }
 
 // Commit sets a new savepoint, so that [Tx.Rollback] no longer undoes the earlier writes. The
-// writes become durable only when the body of [Transaction] returns nil.
+// writes become durable only when the outermost [Transaction] commits.
 func (tx *Tx) Commit() error {
 	if err := tx.send("RELEASE SAVEPOINT"); err != nil {
 		return err

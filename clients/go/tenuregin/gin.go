@@ -43,7 +43,8 @@ func PrincipalFromKey(key string) func(*http.Request) string {
 // says which requests are deduplicated.
 //
 // If a handler adds to [gin.Context.Errors] and writes no body, or aborts without a status, nothing
-// is stored: outer middleware may still render the error.
+// is stored: outer middleware may still render the error. A complete 2xx, such as a 204, is stored
+// despite an error.
 func Middleware(once *idempotency.Middleware) gin.HandlerFunc {
 	return func(c *gin.Context) {
 		request, outer := c.Request, c.Writer

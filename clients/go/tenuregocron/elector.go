@@ -10,7 +10,8 @@ import (
 
 // An Elector is a [gocron.Elector] that lets one instance run all the jobs. The first instance that
 // has a job to run becomes the leader, until it is closed or loses its lease. If the leader dies,
-// runs are skipped until its lease expires.
+// runs are skipped until its lease expires. Losing the lease does not stop a running job: use the
+// context of [Elector.Lease] for that.
 type Elector struct {
 	client     *tenure.Client
 	scope, key string

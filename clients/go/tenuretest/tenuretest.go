@@ -20,9 +20,8 @@ import (
 	"tenure/internal/dev"
 )
 
-// A Cluster is a Tenure cluster for one test, with a controllable clock and fault injection. It
-// runs until the test ends. Its methods fail the test on an error, so call them from the test's
-// goroutine.
+// A Cluster is a Tenure cluster for tests, with a controllable clock and fault injection. Its
+// methods fail the test on an error, so call them from the test's goroutine.
 type Cluster struct {
 	// Endpoints are the HTTP addresses of the nodes, and RPCEndpoints their RPC addresses.
 	Endpoints, RPCEndpoints []string
@@ -60,7 +59,8 @@ func Running(endpoints ...string) Option {
 
 // Start starts an in-memory cluster on free loopback ports, and returns when it is ready. It
 // launches `tenure dev --test` as a child process, from [Binary], TENURE_BIN or the PATH, and fails
-// the test if it cannot. The cluster stops when the test ends.
+// the test if it cannot. That process stops when the test ends. With [Running], Start only attaches
+// to an existing cluster, and never stops it.
 func Start(t testing.TB, opts ...Option) *Cluster {
 	t.Helper()
 	o := options{nodes: 1}
@@ -140,7 +140,7 @@ func (c *Cluster) SetManual(scope string) {
 }
 
 // A Fault is a failure that [Cluster.Inject] injects into requests. Each command of a batch counts
-// as a request.
+// as a request. Losing or delaying one command affects its whole batch.
 type Fault struct {
 	do any
 }
@@ -150,11 +150,13 @@ var (
 	LoseRequest = Fault{"lose_request"}
 	// LoseAnswer executes the request, and breaks the connection before the response arrives.
 	LoseAnswer = Fault{"lose_answer"}
-	// Steal lets another holder, "test-thief", take over the record before the request arrives.
+	// Steal lets another holder, "test-thief", take over the record before the request arrives. It
+	// does not change a complete record.
 	Steal = Fault{"steal"}
 )
 
-// Refuse returns a fault that responds with an error code of the HTTP API, such as "no_leader".
+// Refuse returns a fault that responds with an error code of the HTTP API, such as "no_leader". If
+// the code leaves the outcome unknown, as "outcome_unknown" does, the request is executed first.
 func Refuse(code string) Fault { return Fault{object{"answer": code}} }
 
 // Delay returns a fault that delays the request by d of cluster time.

@@ -21,10 +21,11 @@ public interface Codec<T> {
 
   /**
    * Serializes a result, deserializes it again as a check, and throws if that round trip fails or
-   * changes the value. A field that the codec omits does not count as a change. The client reports
-   * a failed check as a {@link ResultWarning}. It throws instead if {@link Options#strictResults}
-   * is set, or if a SQL receipt would lose data. If your codec changes values on purpose, override
-   * this method to return {@code encode(value)}.
+   * changes the value. The default implementation detects a change only in a type that compares by
+   * value, and ignores a field that the codec omits. The client reports a failed check as a {@link
+   * ResultWarning}. It throws instead if {@link Options#strictResults} is set, or if a SQL receipt
+   * would lose data. If your codec changes values on purpose, override this method to return {@code
+   * encode(value)}.
    */
   default Payload encodeChecked(T value) {
     Payload payload = encode(value);

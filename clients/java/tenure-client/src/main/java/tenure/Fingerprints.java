@@ -43,7 +43,11 @@ public final class Fingerprints {
   /**
    * Hashes a request for {@link Options#fingerprint}, with the same result in the clients of all
    * languages: the hex SHA-256 of the value's canonical JSON (RFC 8785). An object is converted as
-   * by {@link Codec#json(Class)}. A set whose iteration order differs between JVMs is sorted first.
+   * by {@link Codec#json(Class)}.
+   *
+   * <p>Equal sets can have different hashes: most collections, including a {@code HashSet} of
+   * strings, are hashed in iteration order. Pass a {@code TreeSet}, or a {@code Set.copyOf}, which
+   * this method sorts.
    *
    * @throws InvalidArgumentException if the value has no canonical JSON: NaN, an integer beyond
    *     ±(2^53 - 1), an unpaired surrogate, or an object that the JSON codec refuses
@@ -54,8 +58,9 @@ public final class Fingerprints {
 
   /**
    * Hashes a request for {@link Options#fingerprint}: the hex SHA-256 of the value's canonical
-   * JSON. Unlike {@link #portable}, this method also accepts integers beyond ±(2^53 - 1), which
-   * clients in other languages cannot hash. For all other values, the two methods agree.
+   * JSON. Unlike {@link #portable}, this method also accepts a {@code long} or {@code BigInteger}
+   * beyond ±(2^53 - 1), which clients in other languages cannot hash. For all other values, the two
+   * methods agree.
    */
   public static String of(Object value) {
     return new Fingerprints(false).hash(value);

@@ -83,7 +83,8 @@ public final class Payload {
 
   /**
    * Returns whether this payload is only a placeholder: the action completed, but its real result
-   * was not stored, for example because it was too large.
+   * was not stored, for example because it was too large. The placeholders of the HTTP filter are
+   * not recognized.
    */
   public boolean isMark() {
     return NO_RESULT.equals(type) || attributes.containsKey(UNWRITTEN);

@@ -198,8 +198,9 @@ public final class TenureBuilder {
   }
 
   /**
-   * Turns on TLS, and trusts only the CA certificates in this PEM file. The file is reloaded when
-   * it changes. The default is the environment variable {@code TENURE_CA}.
+   * Turns on TLS, except for {@code http://} endpoints, and trusts only the CA certificates in this
+   * PEM file. The file is reloaded when it changes. The default is the environment variable {@code
+   * TENURE_CA}.
    */
   public TenureBuilder ca(Path file) {
     tls = Secrets.trusting(file);
@@ -207,7 +208,8 @@ public final class TenureBuilder {
   }
 
   /**
-   * Turns on TLS, and uses {@code context} to verify the nodes' certificates, instead of a CA file.
+   * Turns on TLS, except for {@code http://} endpoints, and uses {@code context} to verify the
+   * nodes' certificates, instead of a CA file.
    */
   public TenureBuilder sslContext(SSLContext context) {
     tls = Secret.fixed(requireNonNull(context, "context"));
@@ -293,8 +295,8 @@ public final class TenureBuilder {
 
   /**
    * Sets the executor that starts asynchronous actions and completes the futures of {@link
-   * AsyncTenure}. The default is a pool with one thread per processor, which grows while its
-   * threads are blocked. Lease renewals never use this executor.
+   * AsyncTenure}. The default is a pool with one thread per processor (at least 4), which grows
+   * while its threads are blocked. Lease renewals never use this executor.
    */
   public TenureBuilder executor(Executor executor) {
     this.executor = requireNonNull(executor, "executor");

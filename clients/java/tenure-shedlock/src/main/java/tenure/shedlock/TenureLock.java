@@ -9,7 +9,7 @@ import tenure.TenureException;
 
 /**
  * A ShedLock lock that is held in Tenure, and has a fencing token. Extending the lock keeps its
- * token, and never shortens the lock.
+ * token, and never shortens its current lease, which lasts at most a day.
  */
 public final class TenureLock extends AbstractSimpleLock {
   private final Holding holding;

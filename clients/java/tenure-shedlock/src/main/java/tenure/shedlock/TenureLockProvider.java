@@ -89,7 +89,7 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
    * Returns the response that granted the lock {@code lockName}, which this thread holds. Its
    * expiry time does not reflect later extensions. Use this method in a {@code @SchedulerLock} job
    * to get the fencing token, and to learn from {@code mayHaveRun()} whether the previous run ended
-   * without unlocking.
+   * without unlocking. That is known only until the previous run's record expires.
    *
    * @throws IllegalStateException if this thread does not hold that lock
    */

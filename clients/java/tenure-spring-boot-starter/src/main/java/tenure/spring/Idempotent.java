@@ -42,7 +42,8 @@ public @interface Idempotent {
   /**
    * A SpEL expression for the call's input, such as {@code #order}, whose hash is stored with the
    * key. Once the key has completed, a call with the same key but a different value throws {@link
-   * tenure.FingerprintMismatchException}. By default, inputs are not compared.
+   * tenure.FingerprintMismatchException}. By default, inputs are not compared. The order of a
+   * {@code HashSet} can change the hash: see {@link tenure.Fingerprints#portable}.
    */
   String fingerprint() default "";
 
@@ -101,8 +102,9 @@ public @interface Idempotent {
 
   /**
    * The isolation level of the SQL transaction that commits the method's writes with its receipt.
-   * If you set a level, a nested {@code @Transactional} method that asks for a higher one throws.
-   * The default is the database's level. Requires {@code receipt = true}.
+   * If you set a level, joining an open transaction with a lower level throws. In a transaction
+   * that the receipt opens, so does a nested {@code @Transactional} method that asks for a higher
+   * level. The default is the database's level. Requires {@code receipt = true}.
    */
   Isolation isolation() default Isolation.DEFAULT;
 

@@ -70,7 +70,7 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
   }
 
   /**
-   * Returns a reporting subclass in place of a transaction manager bean if {@link
+   * Returns a reporting subclass in place of Spring's own JDBC or JPA transaction manager if {@link
    * #setWatchesManagers} is on, and any other bean unchanged. This happens before a test's spy or a
    * proxy wraps the bean.
    */

@@ -41,7 +41,8 @@ public final class Fault {
 
   /**
    * Returns a fault that makes the cluster respond to the request with the error {@code code} of
-   * the HTTP API, such as {@code no_leader}, instead of processing it.
+   * the HTTP API, such as {@code no_leader}. The request is processed first only if the code leaves
+   * the outcome unknown, as {@code outcome_unknown} does.
    */
   public static Fault answer(String code) {
     return of(Map.of("answer", code));
@@ -65,7 +66,7 @@ public final class Fault {
 
   /**
    * Returns a fault that makes the client lose its lease: just before the request is processed,
-   * another holder, {@code test-thief}, takes the key over.
+   * another holder, {@code test-thief}, takes the key over. A completed key is not changed.
    */
   public static Fault steal() {
     return of("steal");

@@ -9,9 +9,9 @@ import tenure.Tenure;
  * A JUnit extension that injects {@link TestCluster} and {@link Tenure} parameters into test
  * methods and constructors.
  *
- * <p>Each test gets a new cluster, which stops after the test. If a {@code @BeforeAll} method has
- * such a parameter, all tests of the class share one cluster. Each {@code Tenure} parameter is a
- * separate client.
+ * <p>By default each test gets a new cluster, which stops after the test. If a {@code @BeforeAll}
+ * method has such a parameter, all tests of the class share one cluster. Each {@code Tenure}
+ * parameter is a separate client.
  *
  * <p>To configure the cluster: {@code @RegisterExtension static TenureExtension tenure = new
  * TenureExtension(TestCluster.builder().nodes(3))}.

@@ -23,12 +23,12 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.json.JsonMapper;
 
 /**
- * An in-memory Tenure cluster for tests, whose clock and faults the test controls. It runs {@code
- * tenure dev --test} as a child process, which stops at the latest with this JVM. The binary is
- * {@code TENURE_BIN}, or {@code tenure} on the {@code PATH}.
+ * An in-memory Tenure cluster for tests, whose clock and faults the test controls. By default it
+ * runs {@code tenure dev --test} as a child process, which stops at the latest with this JVM. The
+ * binary is {@code TENURE_BIN}, or {@code tenure} on the {@code PATH}.
  *
- * <p>Advancing the clock does not affect the clients' clocks, so a holder notices an expired lease
- * only with its next request.
+ * <p>Advancing the clock does not affect the clients' clocks, so a holder notices a takeover only
+ * with its next request.
  */
 public final class TestCluster implements AutoCloseable {
   private static final JsonMapper JSON = new JsonMapper();

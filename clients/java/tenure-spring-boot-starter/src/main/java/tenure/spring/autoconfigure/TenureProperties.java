@@ -7,13 +7,13 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.util.unit.DataSize;
 
 /**
- * The {@code tenure.*} configuration properties. A property that is null or empty has the client's
- * default.
+ * The {@code tenure.*} configuration properties. A property that is not set has its default.
  *
  * @param endpoints Addresses of one or more nodes of the cluster, as host:port.
  * @param credential Credential with which to authenticate to a secured cluster.
  * @param credentialFile Path of a file that contains the credential.
- * @param ca Path of a PEM file with the cluster's CA certificate. Turns on TLS.
+ * @param ca Path of a PEM file with the cluster's CA certificate. Turns on TLS, except for http://
+ *     endpoints.
  * @param sslBundle Name of an SSL bundle that trusts the cluster, instead of a PEM file.
  * @param region Region of this instance, so that a nearby node serves its duplicate calls.
  * @param holder Display name for this instance's leases. By default, host name and process ID.
@@ -57,8 +57,8 @@ public record TenureProperties(
    * @param methods HTTP methods to deduplicate. By default, POST and PATCH.
    * @param optional Whether requests without a key pass through, instead of getting 400.
    * @param strict Whether a key must be in double quotes.
-   * @param lease How long retries stay blocked after an instance crashes in a handler. By default,
-   *     30s.
+   * @param lease How long retries stay blocked after an instance crashes in a handler, with
+   *     automatic takeover. By default, 30s.
    * @param ttl How long a response is stored for retries. By default, 24h.
    * @param waitUpTo How long a duplicate waits for the first response before it gets 409. By
    *     default, not at all.
@@ -69,8 +69,8 @@ public record TenureProperties(
    *     1MB.
    * @param runningLimit Maximum number of deduplicated requests that run at a time. By default,
    *     1024.
-   * @param unstoredHeaders Response headers that are not stored or replayed. By default,
-   *     Set-Cookie.
+   * @param unstoredHeaders Response headers that are not stored or replayed. Any list, even an
+   *     empty one, replaces the default, Set-Cookie.
    */
   public record Idempotency(
       String service,

@@ -26,7 +26,9 @@ import tenure.InvalidArgumentException;
  * that a retry may fix, such as a lost lease or a denied permission, are redelivered too. All other
  * errors still go to the container's own error handler.
  *
- * <p>The starter applies this to each {@code @KafkaListener}.
+ * <p>The starter applies this to each {@code @KafkaListener} that exists at startup. A listener
+ * that is asynchronous or has {@code asyncAcks} is protected only if it is a {@code @KafkaListener}
+ * without a container transaction.
  */
 public final class KafkaRedelivery {
   private static final Log LOG = LogFactory.getLog(KafkaRedelivery.class);

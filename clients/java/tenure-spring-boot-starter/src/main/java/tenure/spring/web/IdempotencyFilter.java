@@ -386,11 +386,14 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Sets how long a handler can keep writing its response without noticing that the client has
-     * disconnected. After that time, the buffered response is sent, so a write fails if the client
-     * is gone. By default, the response is buffered until the handler returns or exceeds {@link
-     * #responseLimit}, so that it can be stored for a retry. A response with a {@link #receipt} is
-     * never sent early.
+     * Sets how long a streaming handler can write and flush without noticing that the client has
+     * disconnected. The time counts from the start of the handler. The buffered response is then
+     * sent, so a write fails if the client is gone. By default, the response is buffered until the
+     * handler returns or exceeds {@link #responseLimit}, so that it can be stored for a retry. A
+     * response with a {@link #receipt} is never sent early.
+     *
+     * <p>The timeout also limits how long the filter waits for an asynchronous handler after a
+     * disconnect.
      */
     public Builder disconnectTimeout(Duration timeout) {
       if (timeout.toMillis() < 1 || timeout.compareTo(Duration.ofDays(1)) > 0) {
@@ -485,8 +488,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     /**
      * Sets the function that decides whether two requests with one idempotency key are the same
      * request. The function receives the request and its body, and returns a non-null string, which
-     * the filter hashes. A retry with a different string gets 422. The default compares the method,
-     * path, query and body.
+     * the filter hashes. Once a response is stored, a retry with a different string gets 422. A
+     * takeover after a crash is not checked, except against a SQL receipt. The default compares the
+     * method, path, query and body.
      */
     public Builder fingerprint(BiFunction<HttpServletRequest, byte[], String> ofRequestAndBody) {
       fingerprint = requireNonNull(ofRequestAndBody);
@@ -497,6 +501,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * Sets which HTTP status codes are stored and replayed to retries. After any other status, a
      * retry can run the handler again. By default all are stored except 307, 308, 401, 407, 408,
      * 419, 421, 425, 429, 499, 5xx, and a 4xx that asks for a retry, as with {@code Retry-After}.
+     * With a {@link #receipt}, a success that is not stored is rolled back, and the client gets
+     * 500.
      */
     public Builder stores(IntPredicate status) {
       requireNonNull(status);
@@ -508,7 +514,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * Sets a predicate that sees the whole response, and decides whether it is stored and replayed
      * to retries. If it returns false, a retry can run the handler again. The predicate replaces
      * the status check of {@link #stores}. Only a response that the filter could not buffer, such
-     * as one over {@link #responseLimit}, is still judged by that status check.
+     * as one over {@link #responseLimit}, is still judged by that status check. With a {@link
+     * #receipt}, a success that is not stored is rolled back, and the client gets 500.
      */
     public Builder storesIf(Predicate<HandlerResponse> response) {
       storesIf = requireNonNull(response);
@@ -550,7 +557,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * response, as a {@linkplain tenure.Receipts receipt} row. The handler's database writes then
      * happen exactly once, even after a crash. They are rolled back if the status is 307, 308, or
      * 400 and above. This needs a {@link #transactionManager} and the table {@code
-     * tenure_receipts}. The default is false.
+     * tenure_receipts}. The handler must not be asynchronous or forward the request. The default is
+     * false.
      */
     public Builder receipt(boolean hasReceipt) {
       receipt = hasReceipt;
@@ -585,6 +593,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * saves what a handler changed outside those transactions, such as a form that failed
      * validation. The default is false. With JPA, leaving this setting unset logs a warning at
      * startup.
+     *
+     * <p>Discarding needs Spring's own {@code JpaTransactionManager}, which the starter must watch.
+     * So turn it on with the property {@code tenure.idempotency.discard-unsaved-changes}.
      */
     public Builder discardUnsavedChanges(boolean discards) {
       discardUnsavedChanges = discards;
@@ -592,9 +603,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Sets the maximum number of requests with a {@link #receipt} that hold a SQL transaction at
-     * the same time. Further requests queue. The default is one less than the connection pool's
-     * size, but at least 1. If that size is unknown, there is no limit.
+     * Sets the maximum number of handlers with a {@link #receipt} that run at the same time, per
+     * connection pool. Further requests queue. The default is one less than the connection pool's
+     * size, but at least 1. If that size is unknown, the default is no limit.
      */
     public Builder transactionLimit(int transactions) {
       if (transactions < 1) {

@@ -11,7 +11,8 @@ import org.springframework.transaction.annotation.Isolation;
  * Overrides the settings of the {@link IdempotencyFilter} for one Spring MVC handler method, or for
  * all handlers of a controller. An annotated handler is deduplicated even outside the filter's URL
  * patterns, but not on an excluded path. An annotation on a method replaces that of its class, and
- * also turns on deduplication for PUT and DELETE.
+ * also turns on deduplication for PUT and DELETE. The annotation does not install the filter: set
+ * {@code tenure.idempotency.service}.
  *
  * <p>An attribute that is left empty has the filter's value. String attributes may contain property
  * placeholders.
