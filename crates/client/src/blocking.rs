@@ -63,7 +63,7 @@ use crate::once::run::{Begun, Done, replayed};
 use crate::value::key::Key;
 
 /// A synchronous client: each method blocks its thread until the response arrives. It is cheap to
-/// clone.
+/// clone. A blocking call from async code panics.
 #[derive(Debug, Clone)]
 pub struct Client {
     client: crate::Client,
@@ -139,15 +139,15 @@ impl Client {
         OnceMany { many: self.client.once_many(scope, items, key), runtime: self.runtime.clone() }
     }
 
-    /// Blocks until pending results are recorded or given up, and other background work has ended.
-    /// Call it before the program exits. The client can be used afterwards. See
-    /// [`Client::close`](crate::Client::close).
+    /// Blocks until pending results are recorded or given up. Call it before the program exits. The
+    /// client can be used afterwards. See [`Client::close`](crate::Client::close).
     pub fn close(&self) {
         self.runtime.block_on(self.client.close());
     }
 
-    /// Closes the client permanently: refuses new locks, leases and actions, and blocks until
-    /// background work has ended. See [`Client::shutdown`](crate::Client::shutdown).
+    /// Closes the client permanently: refuses new locks, leases and actions, except inside a
+    /// running block or action. Blocks as [`Client::close`] does. See
+    /// [`Client::shutdown`](crate::Client::shutdown).
     pub fn shutdown(&self) {
         self.runtime.block_on(self.client.shutdown());
     }
@@ -350,7 +350,8 @@ impl<I, P> OnceMany<I, P> {
     }
 
     /// Calls the action once, in this thread, with all the items whose leases this call acquires,
-    /// if there are any. The action must return one result per item, in the same order. See
+    /// if there are any. The action must return one result per item, in the same order: with a
+    /// wrong count, the items are completed without results. See
     /// [`OnceMany::run_together`](crate::OnceMany::run_together).
     pub fn run_together<T, E>(
         self,
@@ -427,8 +428,8 @@ impl Lease {
     }
 
     /// Ends the lease of an action that has stopped, and may have had its effect. The next holder
-    /// sees `may_have_run`. A lease that is lost, or whose action called `keep`, is left to expire
-    /// instead. See [`Lease::abandon`](crate::Lease::abandon).
+    /// sees `may_have_run`. [`Cause`] lists the exceptions, such as `keep` or a lock. See
+    /// [`Lease::abandon`](crate::Lease::abandon).
     ///
     /// # Errors
     /// [`CallError`].
@@ -449,7 +450,7 @@ impl Lease {
         self.lease.expire_on_drop();
     }
 
-    /// Records the result, with retries until the client's time limit for a call. See
+    /// Records the result. After the client's timeout, retries continue in the background. See
     /// [`Lease::complete`](crate::Lease::complete).
     ///
     /// # Errors

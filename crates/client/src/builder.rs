@@ -78,17 +78,16 @@ impl ClientBuilder {
         self
     }
 
-    /// The region of the client, as in `tenure server --region`. Calls and heartbeats then go to
-    /// the nearest endpoint in this region, which serves duplicates without a round trip to the
-    /// leader. Listings and operator commands still go to the leader, as does every call while no
-    /// endpoint in the region responds.
+    /// The region of the client, as in `tenure server --region`. Calls and heartbeats then prefer
+    /// the nearest endpoint in this region, which can serve duplicates without a round trip to the
+    /// leader. Retries, listings and operator commands go to the leader.
     pub fn region(mut self, region: impl Into<String>) -> Self {
         self.region = Some(region.into());
         self
     }
 
-    /// Encrypts all connections, and checks that the nodes are those of the cluster. Use
-    /// [`ClientTls::from_file`] to follow a replaced CA without a restart.
+    /// Encrypts all connections, and verifies the nodes' certificates. Use [`ClientTls::from_file`]
+    /// to follow a replaced CA without a restart.
     pub fn tls(mut self, tls: ClientTls) -> Self {
         self.config.tls = Some(tls);
         self
@@ -110,23 +109,23 @@ impl ClientBuilder {
         self
     }
 
-    /// The time limit for one call, including its retries: 10 s by default. Time spent waiting for
-    /// another holder does not count.
+    /// The time limit for one request, including its retries: 10 s by default. A call's `wait` is
+    /// added to the limit, and so is time in the client's own queue during a burst.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.config.timeout = timeout;
         self
     }
 
     /// How long the client waits for a node's response before it tries another node: 4 s by
-    /// default.
+    /// default. A call's `wait` is added. See [`Config::send_timeout`].
     pub fn send_timeout(mut self, timeout: Duration) -> Self {
         self.config.send_timeout = timeout;
         self
     }
 
     /// How long the client tries to record a result, counted from the end of its action: five
-    /// minutes by default, and 24 h at most. The call returns at its own time limit, and the
-    /// recording continues in the background, with heartbeats. [`Client::close`] waits for it.
+    /// minutes by default, and 24 h at most. A call's own time limit applies if it is longer.
+    /// Otherwise the recording continues in the background, and [`Client::close`] waits for it.
     pub fn record_for(mut self, limit: Duration) -> Self {
         self.config.record_for = limit;
         self
@@ -190,8 +189,8 @@ impl ClientBuilder {
     /// Builds the client. It connects at its first call.
     ///
     /// # Errors
-    /// [`Invalid`] if the holder or the region is not valid, if there are no endpoints, if the credential
-    /// file cannot be read, or if there is a credential without TLS.
+    /// [`Invalid`] if the settings cannot work: for example no endpoints, a credential without TLS,
+    /// or a credential file that cannot be read.
     pub fn build(self) -> Result<Client, Invalid> {
         let region = self.region.map(TryInto::try_into).transpose()?;
         let config = Config { holder: self.holder?, region, ..self.config };

@@ -50,8 +50,8 @@ pub enum LockError<E> {
 }
 
 impl Client {
-    /// Runs a block under a mutex or, with [`Lock::limit`], a semaphore. Callers wait in FIFO order, by
-    /// default without a time limit. A lock is not reentrant.
+    /// Runs a block under a mutex or, with [`Lock::limit`], a semaphore. Callers wait in
+    /// best-effort FIFO order, by default without a time limit. A lock is not reentrant.
     ///
     /// ```no_run
     /// # async fn write(fence: u64) -> std::io::Result<()> { Ok(()) }
@@ -86,7 +86,7 @@ fn this_process() -> String {
 
 impl Lock {
     /// How long to wait for the lock. With zero, the call fails immediately if the lock is held. By
-    /// default there is no limit.
+    /// default there is no limit. An outage can add the client's timeout.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self(self.0.wait(timeout))
     }

@@ -361,8 +361,8 @@ impl Client {
     }
 
     /// Sends 1 to 128 commands in one request. The batch is not atomic: each command has its own
-    /// outcome. Commands on the same record run in the given order. A batch with a purge or an
-    /// erase is refused.
+    /// outcome. Commands on the same record run in the given order. A batch takes only acquire,
+    /// complete, release, abandon and extend, each of one record, and up to 1 MiB of results.
     ///
     /// # Errors
     /// [`CallError`], if the batch as a whole has no answer.
@@ -442,8 +442,8 @@ impl Client {
         Ok((records, next, at))
     }
 
-    /// Lists one page of the records of all scopes, from the leader's copy. Returns the records and
-    /// the cursor of the next page.
+    /// Lists one page of the records of the scopes that the credential may list. Returns the
+    /// records and the cursor of the next page.
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`. Nodes of an older build refuse this.
@@ -479,7 +479,7 @@ impl Client {
     }
 
     /// Deletes a scope's records as an operator, as many as one request has time for. If
-    /// [`Erased::next`] is set, more records remain: call this method again with that cursor.
+    /// [`Erased::next`] is set, more records may remain: call this method again with that cursor.
     /// Returns `None` if the request's deadline, `not_after_ms`, has passed.
     ///
     /// A request without a cursor is not retried after an unknown outcome, because a second erase

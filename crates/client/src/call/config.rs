@@ -30,8 +30,8 @@ pub struct Config {
     /// The region of the client, so that a nearby node serves its duplicates. See
     /// [`ClientBuilder::region`](crate::ClientBuilder::region).
     pub region: Option<Region>,
-    /// The time limit for one call, including its retries: 10 s by default. Time spent waiting for
-    /// another holder does not count.
+    /// The time limit for one request, including its retries: 10 s by default. A call's `wait` is
+    /// added to the limit, and so is time in the client's own queue during a burst.
     pub timeout: Duration,
     /// How long the client waits for a node's response before it tries another node: 4 s by
     /// default. Time spent waiting for another holder does not count, and the timer restarts while
@@ -45,7 +45,7 @@ pub struct Config {
     /// The exponential backoff between the retries of a call: from 10 ms up to 500 ms by default,
     /// plus jitter.
     pub retry: Retry,
-    /// The default display name of lease holders, such as a host, pod or worker.
+    /// The default display name of lease holders, such as a pod. Low-level commands ignore it.
     pub holder: Holder,
     /// The TLS settings. With `None`, connections are not encrypted unless an endpoint starts with
     /// `https://`.
@@ -63,8 +63,8 @@ pub struct Config {
 }
 
 /// The pauses between the retries of a call. They double from `pause_min` up to `pause_max`, with
-/// jitter. If a node asks for a longer pause (`Retry-After`), the client makes it. The number of
-/// retries is limited only by the call's deadline.
+/// jitter. If a node asks for a longer pause (`Retry-After`), the client makes it. There is no
+/// maximum number of retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retry {

@@ -421,8 +421,8 @@ impl Client {
         Ok((extension, at))
     }
 
-    /// Deletes expired records. The client does not retry after an unknown outcome, but it is safe
-    /// to call this method again.
+    /// Deletes up to `purge.limit` expired records. The client does not retry after an unknown
+    /// outcome, but it is safe to call this method again.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.

@@ -6,8 +6,8 @@
 
 use crate::lease::held::Grant;
 
-/// What happens to the record after its action has failed. A lease that is lost, or whose action
-/// called `keep`, is left to expire whatever you choose.
+/// What happens to the record after its action has failed. [`Cause`] lists what overrides this
+/// choice, such as `keep`, a lost lease or `max_hold`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum OnError {

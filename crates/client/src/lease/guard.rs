@@ -61,8 +61,8 @@ pub enum AdoptError {
 
 impl Client {
     /// Makes a guard for a token that was acquired earlier, by [`Client::acquire`] or by a process
-    /// that has stored the token. Extends the lease, and keeps it with heartbeats. The holder must
-    /// stop a tenth of the lease before its end.
+    /// that has stored the token. Extends the lease, and keeps it with heartbeats. If heartbeats
+    /// fail, the lease counts as lost a tenth of its length before it expires.
     ///
     /// # Errors
     /// [`AdoptError`]. The lease may have been extended, but nothing else has changed.
@@ -169,7 +169,8 @@ impl Lease {
         self.handle.may_have_run()
     }
 
-    /// The time left on the lease if no further heartbeat succeeds. Zero if the lease is lost.
+    /// The time until the lease counts as lost, if no further heartbeat succeeds. Zero if the lease
+    /// is lost.
     #[must_use]
     pub fn left(&self) -> Duration {
         match self.hold.held.lost() {
@@ -206,9 +207,8 @@ impl Lease {
         self.hold.held.steps.blocked()
     }
 
-    /// Waits until the lease is lost. If the clocks are accurate, this returns before another
-    /// caller can take over. It also returns as soon as the cluster reports that the lease is lost.
-    /// A complete that is still in flight does not count as a loss.
+    /// Waits until the lease is lost. Another caller may already have taken over, for example after
+    /// this process was paused. A complete that is still in flight does not count as a loss.
     ///
     /// # Dropping
     /// Dropping the future changes nothing, and the method can be called again.
@@ -224,7 +224,7 @@ impl Lease {
     /// without this guard, for as long as
     /// [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) says. [`Client::close`]
     /// waits for them. This may also be called again, with the same payload or another one. The
-    /// first payload that reaches the cluster is stored.
+    /// first payload that commits is stored.
     ///
     /// # Errors
     /// [`CompleteError`].
@@ -289,8 +289,8 @@ impl Lease {
     }
 
     /// Records the result, with retries for up to `limit` (24 h at most). Unlike
-    /// [`Lease::complete`], it also retries after temporary refusals, such as a full disk.
-    /// `delayed` is called if the first try fails and others follow. The first try ends with the
+    /// [`Lease::complete`], it keeps waiting after a refusal, such as a full disk. `delayed` is
+    /// called if the first try fails with [`CompleteError::Call`]. The first try ends with the
     /// client's time limit for a call.
     ///
     /// # Errors
@@ -387,9 +387,8 @@ impl Lease {
     }
 
     /// Ends the lease immediately but keeps the record, so that the next holder sees `may_have_run`
-    /// ([`Cause::CutOff`]). Use this if the action has stopped and may have had its side effect. A
-    /// lease that is lost, or whose action called `keep`, is left to expire instead, and a lock
-    /// outside a manual scope is released. See [`Lease::end`].
+    /// ([`Cause::CutOff`]). Use this if the action has stopped and may have had its side effect.
+    /// [`Cause`] lists the exceptions, such as `keep` or a lock. See [`Lease::end`].
     pub fn abandon(self) -> impl Future<Output = Result<Ending, CallError>> + Send + use<> {
         self.end(Cause::CutOff)
     }

@@ -110,14 +110,14 @@ impl LeaseHandle {
 
     /// Marks the action's side effect as possible. Call it before a request whose response could be
     /// lost. If the action then ends without a result, its lease is left to expire instead of being
-    /// released, and the next holder sees [`LeaseHandle::may_have_run`]. A result is still stored
-    /// as usual, and an explicit `release` still deletes the record.
+    /// released, and the next holder within the TTL sees [`LeaseHandle::may_have_run`]. A result is
+    /// still stored as usual, and an explicit `release` still deletes the record.
     pub fn keep(&self) {
         self.held.keep();
     }
 
-    /// The time left on the lease if no further heartbeat succeeds. Zero if the lease is lost or
-    /// has ended.
+    /// The time until the lease counts as lost, if no further heartbeat succeeds. Zero if the lease
+    /// is lost or has ended.
     #[must_use]
     pub fn left(&self) -> Duration {
         if self.held.over().is_some() {
@@ -141,8 +141,8 @@ impl LeaseHandle {
         self.held.over()
     }
 
-    /// Waits until the lease is lost, or its holder ends it. The action must then stop. If the
-    /// clocks are accurate, this returns before another caller can take over.
+    /// Waits until the lease is lost, or its holder ends it. The action must then stop. Another
+    /// caller may already have taken over, for example after this process was paused.
     ///
     /// # Dropping
     /// Dropping the future changes nothing, and the method can be called again.

@@ -23,7 +23,7 @@ use crate::lease::pending::Permit;
 use crate::lease::steps::Blocked;
 use crate::once::withdrawal::Withdrawal;
 
-/// Why a result was not recorded, although the action has run.
+/// Why a result is not known to be recorded, although the action has run.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum CompleteError {

@@ -24,7 +24,7 @@ pub struct CurrentHolder {
     pub holder: Holder,
 }
 
-/// Watches a lock, and reports each change of its holder. Create it with [`Client::holders`].
+/// Watches a lock, and reports changes of its holder. Create it with [`Client::holders`].
 #[derive(Debug)]
 #[must_use = "it does nothing until `next` is called"]
 pub struct Holders {

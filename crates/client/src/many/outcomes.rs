@@ -19,7 +19,7 @@ pub struct Outcomes<T, E> {
     /// One outcome for each item, in their order.
     pub items: Vec<Outcome<T, E>>,
     /// The number of leading items whose records are complete. A consumer may commit its offset
-    /// past these items, and must have the rest redelivered. An item whose result was not stored or
+    /// past these items, and must have the rest redelivered. An item whose result is too large or
     /// cannot be decoded counts as complete, because a redelivery would not change that.
     pub commit: usize,
 }

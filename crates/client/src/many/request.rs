@@ -92,8 +92,9 @@ impl<I, P> OnceMany<I, P> {
         self
     }
 
-    /// Fails an item whose result does not decode to the same data, instead of logging a warning.
-    /// Its record is still completed, without a result. See [`Once::strict`](crate::Once::strict).
+    /// Fails an item whose result does not survive decoding and re-encoding, instead of logging a
+    /// warning. Its record is still completed, without a result. See
+    /// [`Once::strict`](crate::Once::strict).
     pub fn strict(mut self) -> Self {
         self.is_strict = true;
         self

@@ -53,9 +53,9 @@ impl<I, P> OnceMany<I, P> {
     }
 
     /// Calls the action once with all the items whose leases this call acquires, if there are any.
-    /// The action must return one result per item, in the same order. If the action fails, all its
-    /// leases are abandoned, unless [`OnceMany::on_error`] says otherwise. If any of the leases is
-    /// lost, the action's future is dropped.
+    /// The action must return one result per item, in the same order: with a wrong count, the items
+    /// are completed without results. If the action fails, its leases are abandoned by default: see
+    /// [`OnceMany::on_error`]. If any of the leases is lost, the action's future is dropped.
     ///
     /// # Dropping
     /// Running actions are dropped. Values that they have returned are still stored.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tenure_api::not_kept::{self, ERROR, ERROR_CHARS, KIND, REASON_CHARS};
 use tenure_state_machine::Payload;
 
-/// The attribute of a record that is COMPLETE without a result, because the result was too large or
-/// could not be encoded. Its value is the reason.
+/// The attribute of a record that is COMPLETE without a result, for example because the result was
+/// too large. Its value is the reason.
 pub const UNWRITTEN: &str = not_kept::UNWRITTEN;
 
 /// A marker that is stored instead of a result, for example because the result was too large. It
@@ -63,8 +63,7 @@ impl NotKept {
         not_kept::mark(&self.error, &self.reason)
     }
 
-    /// A short code for why the result was not stored: `too_large`, `unencodable`, `no_payload`, or
-    /// a code that another client wrote.
+    /// A short code for why the result was not stored, such as `too_large` or `unencodable`.
     #[must_use]
     pub fn error(&self) -> &str {
         &self.error

@@ -4,7 +4,8 @@ use crate::lease::ending::{Cause, OnError};
 use crate::lease::guard::Lease;
 
 /// Decides what happens to the record after an error `E` of its action. [`OnError`] is the same
-/// decision for all errors. A closure decides for each:
+/// decision for all errors. A closure decides for each, but its `Release` counts as `Keep` if an
+/// earlier attempt may have run:
 ///
 /// ```
 /// use std::io::{Error, ErrorKind};

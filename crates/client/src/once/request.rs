@@ -79,7 +79,7 @@ impl LeaseRequest {
 
     /// How long the record is stored: 1 ms to 3650 days in whole milliseconds, and 24 h by default.
     /// The TTL starts at the acquire, and restarts at completion. It does not end a valid lease, or
-    /// an unfinished record in a manual scope.
+    /// an unfinished record in a manual scope. An abandoned record stays for at least a day.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
@@ -138,17 +138,17 @@ impl LeaseRequest {
 
     /// The maximum time to hold the lease, from its grant. After that, heartbeats stop and the
     /// lease counts as lost ([`Lost::MaxHold`](crate::Lost::MaxHold)), so that outside a manual
-    /// scope another caller can take over from a hung action. The limit no longer applies once the
-    /// action has returned. By default there is no limit.
+    /// scope another caller can take over from a hung action. The limit no longer applies once you
+    /// call `complete`. By default there is no limit.
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.max_hold = Some(limit);
         self
     }
 
     /// Makes the lease a lock, for a program that needs [`Client::lock`] as a guard. The wait may
-    /// then exceed 24 h. Outside a manual scope, an error or a cancellation releases the lease.
-    /// `warn` is called with the last error when the cluster has not responded to the wait for the
-    /// client's timeout.
+    /// then exceed 24 h. Outside a manual scope, an error or a cancellation releases the lease by
+    /// default. Unless you set `attempt`, `warn` is called when an outage during the wait outlasts
+    /// the client's timeout.
     pub fn for_lock(mut self, warn: fn(&Name, &dyn Error)) -> Self {
         self.lock = Some(warn);
         self
@@ -187,8 +187,7 @@ impl LeaseRequest {
 
     /// Acquires the lease, or returns the stored result if the action has already run. If another
     /// caller holds the lease, waits for as long as `wait` allows. Every retry uses the same
-    /// attempt ID. If the client knows the cluster time, a delayed request cannot acquire the lease
-    /// after this call's deadline.
+    /// attempt ID.
     ///
     /// # Errors
     /// [`LeaseError`].

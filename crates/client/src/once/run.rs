@@ -77,7 +77,7 @@ impl Client {
     /// later call can run the action again.
     ///
     /// Only one caller holds the lease at a time, and only one result is stored. The action can
-    /// still run twice, even concurrently, if its holder dies or is paused for longer than the
+    /// still run twice, even concurrently, for example if its holder is paused for longer than the
     /// lease: see [how to protect side effects](crate#an-effect-that-must-not-come-twice).
     ///
     /// Concurrent calls of one client (and its clones) for the same record and fingerprint take
@@ -179,14 +179,14 @@ impl<P> Once<P> {
         self
     }
 
-    /// How the result is encoded. The default is JSON.
+    /// How `run` encodes the result. The default is JSON.
     pub fn codec(mut self, codec: Codec) -> Self {
         self.codec = codec;
         self
     }
 
-    /// Fails with [`OnceError::Unwritten`] if the result does not decode to the same data. By default
-    /// this call returns the result and logs a warning, and only duplicates fail: see
+    /// Fails with [`OnceError::Unwritten`] if the result does not survive decoding and re-encoding.
+    /// By default this call returns the result and logs a warning, and only duplicates fail: see
     /// [`Event::UndecodableResult`] and [`Event::LossyResult`].
     pub fn strict(mut self) -> Self {
         self.is_strict = true;
@@ -201,7 +201,7 @@ impl<P> Once<P> {
     /// result is recorded, [`Client::get`] and other clients see the record in progress, while duplicates in
     /// this client wait for the result. A failure after the return is reported as [`Event::NotRecorded`].
     ///
-    /// The call still waits for its commit if:
+    /// The call still waits for its commit in some cases, for example if:
     /// - the scope is manual, or less than half of the lease or less than 1 s is left;
     /// - the client was closing while the action ran;
     /// - the client's last complete failed, or another result has been pending for more than 2 s;
@@ -283,7 +283,7 @@ impl<P> Once<P> {
     }
 
     /// Runs an action that returns its own payload, or none, and stores that payload without a
-    /// codec. Duplicates get the stored payload.
+    /// codec. Duplicates get the stored payload, which may be a [`NotKept`] marker.
     ///
     /// # Errors
     /// [`OnceError`], which says whether the action ran here.

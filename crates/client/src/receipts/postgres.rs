@@ -140,7 +140,7 @@ impl Receipt {
     /// without running `body`. See [`LeaseHandle::transaction`].
     ///
     /// # Errors
-    /// The body's error, or a [`ReceiptError`] if the receipt cannot be claimed or committed.
+    /// The body's error, or a [`ReceiptError`], after which the transaction may have committed.
     pub async fn transaction<T, E>(
         self,
         db: &mut Client,

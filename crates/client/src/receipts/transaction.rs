@@ -46,7 +46,8 @@ pub struct Receipt {
 /// has the options.
 ///
 /// # Errors
-/// The error of `body`, after a rollback, or a [`ReceiptError`]. It is always safe to call again.
+/// The error of `body`, after a rollback, or a [`ReceiptError`]. A retry does not repeat a
+/// transaction that has committed its receipt.
 pub async fn transaction<A: Adapter, T, E>(
     db: &mut A,
     scope: &str,
@@ -64,12 +65,13 @@ where
 impl LeaseHandle {
     /// Runs `body` in a transaction, and commits its result with it, as a receipt (a row in
     /// `tenure_receipts`). If the record has a receipt already, this returns its result, and `body`
-    /// does not run. The cluster still stores what the enclosing action returns.
+    /// does not run. The cluster still stores what the enclosing action returns. A second
+    /// transaction under this lease needs its own [`Receipt::step`].
     ///
     /// # Errors
-    /// The error of `body`, after a rollback, or a [`ReceiptError`]. After a [`Blocked`] error, the
-    /// action's result is not stored, even if the action ignores the error, unless a retry of this
-    /// transaction succeeds.
+    /// The error of `body`, after a rollback, or a [`ReceiptError`]. After a [`Blocked`] error or a
+    /// commit with an unknown outcome, the action's result is not stored, even if the action
+    /// ignores the error, unless a retry of this transaction succeeds.
     ///
     /// # Dropping
     /// The transaction is rolled back. If its commit was already sent, it may commit, and the lease
@@ -137,7 +139,7 @@ impl Receipt {
         self
     }
 
-    /// How the result is encoded. The default is JSON.
+    /// How the receipt's result is encoded. The default is JSON, even if `once` has another codec.
     pub fn codec(mut self, codec: Codec) -> Self {
         self.codec = codec;
         self
@@ -155,7 +157,7 @@ impl Receipt {
     /// without running `body`. See [`LeaseHandle::transaction_with`].
     ///
     /// # Errors
-    /// The body's error, or a [`ReceiptError`] if the receipt cannot be claimed or committed.
+    /// The body's error, or a [`ReceiptError`], after which the transaction may have committed.
     pub async fn transaction_with<A: Adapter, T, E>(
         self,
         db: &mut A,
