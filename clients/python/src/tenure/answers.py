@@ -141,7 +141,8 @@ class Replay:
 class InProgress:
     """The response to an acquire if another caller holds the record and has not stored a result
     yet. The caller has no lease: retry later. If ``expired`` is true, that holder's lease has
-    expired in a manual scope, and retries fail until an operator resolves the record."""
+    expired in a manual scope, and retries fail until that holder finishes or an operator resolves
+    the record."""
 
     retry_after_ms: int
     """The milliseconds left on the holder's lease, which the holder may still extend."""
@@ -161,8 +162,8 @@ class InProgress:
 @quick_init
 @dataclass(frozen=True)
 class Completed:
-    """The response to a successful complete: the result is stored durably, and duplicates get
-    it."""
+    """The response to a successful complete: the record is durably complete. A result over the
+    scope's ``--max-result-size`` is not kept."""
 
     token: int
     """The fencing token that completed the record."""
@@ -266,7 +267,8 @@ class RecordInProgress:
 @dataclass(frozen=True)
 class RecordComplete:
     """A record whose action has completed, as ``get`` or ``list`` returns it. The timestamps are in
-    milliseconds of cluster time. ``payload`` is None from ``list``, and if no result was stored."""
+    milliseconds of cluster time. ``payload`` is None from ``list``, and if the record was completed
+    without a payload."""
 
     token: int
     """The fencing token of the holder that completed the record."""

@@ -43,8 +43,8 @@ class Event:
     - "took_over": a call took over a lease that had expired or was abandoned.
     - "lost": a holder lost its lease before it stored a result. This is reported when its action or
       ``with`` block ends.
-    - "waited": a call with a ``wait`` has finished acquiring, which took ``seconds``. Without
-      contention, that is one round trip.
+    - "waited": a ``once``, ``lease`` or middleware request with a ``wait`` spent ``seconds``
+      acquiring. This is also reported without contention, and after a failure.
     """
 
     what: Happened

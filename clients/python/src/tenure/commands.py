@@ -69,8 +69,8 @@ def new_attempt() -> str:
 @dataclass(frozen=True)
 class Acquire:
     """A command for ``Client.batch`` that requests the lease on a record. Its response is
-    :class:`Acquired`, :class:`Replay` or :class:`InProgress`. Sending the same object again is
-    safe, because it keeps its attempt ID."""
+    :class:`Acquired`, :class:`Replay` or :class:`InProgress`. It keeps its attempt ID, so sending
+    it again gets the same lease back while that attempt holds the record."""
 
     scope: str
     key: Key
@@ -84,7 +84,7 @@ class Acquire:
     """A hash of the request, as 16 to 128 hex digits, which detects a key that is reused for a
     different request. It is not checked on a takeover."""
     not_after_ms: int | None = None
-    """A deadline in milliseconds of cluster time. After it, the command fails with
+    """A deadline in milliseconds of cluster time. A command that is processed after it fails with
     :class:`TooLate`."""
     attempt: str = field(default_factory=new_attempt)
     """The attempt ID, random by default. An acquire with the holder's ID gets the same lease
@@ -134,7 +134,7 @@ class Complete:
     ttl: Duration | None = None
     """How long the result is stored, in seconds from now. The default is the TTL of the acquire."""
     not_after_ms: int | None = None
-    """A deadline in milliseconds of cluster time. After it, the command fails with
+    """A deadline in milliseconds of cluster time. A command that is processed after it fails with
     :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:
@@ -162,7 +162,7 @@ class Release:
     key: Key
     token: int
     not_after_ms: int | None = None
-    """A deadline in milliseconds of cluster time. After it, the command fails with
+    """A deadline in milliseconds of cluster time. A command that is processed after it fails with
     :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:
@@ -185,7 +185,7 @@ class Abandon:
     key: Key
     token: int
     not_after_ms: int | None = None
-    """A deadline in milliseconds of cluster time. After it, the command fails with
+    """A deadline in milliseconds of cluster time. A command that is processed after it fails with
     :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:
@@ -203,7 +203,7 @@ class Extend:
     token: int
     lease: Duration
     not_after_ms: int | None = None
-    """A deadline in milliseconds of cluster time. After it, the command fails with
+    """A deadline in milliseconds of cluster time. A command that is processed after it fails with
     :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:

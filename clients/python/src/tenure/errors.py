@@ -14,8 +14,9 @@ if TYPE_CHECKING:
 
 
 class TenureError(Exception):
-    """The base class of the errors that this package raises. Check ``can_commit`` to learn whether
-    the failed command may still have changed a record."""
+    """The base class of the errors from cluster calls and receipts. It does not cover the
+    exceptions of your action or database driver. Check ``can_commit`` to learn whether the failed
+    command may still have changed a record."""
 
     can_commit: bool = False
     """True if the failed command may have committed, or may still commit. False if it was refused
@@ -101,9 +102,9 @@ class TooLargeForGateway(PayloadTooLarge):
 
 
 class FingerprintMismatch(TenureError):
-    """The key was already used for a different request, so the action did not run and no result is
-    returned. ``stored`` is the fingerprint (request hash) of the earlier request, and ``received``
-    is that of this request."""
+    """The key was already used for a different request, so the action (for a receipt, the
+    transaction) did not run. ``stored`` is the fingerprint (request hash) of the earlier request,
+    and ``received`` is that of this request."""
 
     def __init__(self, stored: str, received: str) -> None:
         super().__init__(f"the record's fingerprint is {stored}, the request's is {received}")
@@ -122,7 +123,8 @@ class LeaseLost(TenureError):
 
     ``reason`` is one of:
 
-    - "stolen": another caller has taken over the record.
+    - "stolen": another caller has taken over the record, or an operator or a separate ``abandon``
+      call has ended the lease.
     - "absent": the record was deleted, or has outlived its retention period (TTL).
     - "completed": the record has a result, or this holder has begun to store one.
     - "expired": no heartbeat succeeded in time, or ``max_hold`` has passed, so another caller may
@@ -139,8 +141,8 @@ class LeaseLost(TenureError):
 
 
 class Unavailable(TenureError):
-    """No node accepted the request before the call's timeout, or the client is shutting down. The
-    command changed nothing and cannot commit later, so it is safe to retry."""
+    """The request was not served, for example because no node accepted it in time, or the client is
+    shutting down. That request changed nothing, so it is safe to retry."""
 
 
 class OutcomeUnknown(TenureError):
@@ -172,7 +174,7 @@ class AlreadyInProgress(TenureError):
     ``holder`` is that caller's display name, and ``retry_after_ms`` is the number of milliseconds
     left on its lease. ``fingerprint_differs`` means that it uses the key for a different request.
     ``expired`` means that its lease has expired in a manual scope, which forbids takeovers: retries
-    then fail until an operator resolves the record.
+    then fail until that caller finishes or an operator resolves the record.
     """
 
     def __init__(
@@ -201,7 +203,8 @@ class AlreadyInProgress(TenureError):
 
 class AlreadyComplete(TenureError):
     """No lease was granted, because the action for this key has already completed.
-    ``replay.payload`` is the stored result, or None if the record was completed without one."""
+    ``replay.payload`` is the stored payload, if any. For a result that was not kept, it is a
+    placeholder: see :func:`tenure.codec.is_mark`."""
 
     def __init__(self, replay: Replay) -> None:
         super().__init__("the record is complete")
@@ -235,8 +238,8 @@ class NotRecorded(TenureError):
 
     ``__cause__`` is the reason, and ``token`` is the lease's fencing token. Unless the lease is
     lost, or the result is too large or not serializable, the client keeps the lease and retries in
-    the background for up to ``record_within`` (5 minutes by default). Closing the client and
-    exiting the process both wait for those retries.
+    the background for up to ``record_within`` (5 minutes by default). Closing the client and a
+    normal interpreter exit both wait for those retries.
     """
 
     def __init__(self, detail: str, *, value: object, token: int, can_commit: bool) -> None:

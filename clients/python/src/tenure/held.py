@@ -61,7 +61,8 @@ class Held:
     def token(self) -> int:
         """The lease's fencing token, which is larger than that of every earlier holder. To fence
         off an earlier holder, commit the token to your database before you read, and make the
-        database reject writes that have a smaller token."""
+        database reject writes that have a smaller token. Raises :class:`Unavailable` in a request
+        that runs on a middleware's ``fallback``."""
         return self.acquired.token
 
     @property
@@ -77,8 +78,8 @@ class Held:
         side effect before you repeat it.
 
         True after a takeover from a holder that stored no result. Also true if this attempt ID
-        already held the lease, because the caller restarted after a crash, or a response was lost.
-        False if the earlier run's record was released or has outlived its TTL.
+        already held the lease, as after a lost response, and on a middleware's ``fallback``. False
+        if the earlier run's record was released or has outlived its TTL.
         """
         return self.took_over is not None or self.acquired.resumed
 
@@ -92,7 +93,8 @@ class Held:
 
     def check(self) -> None:
         """Raises :class:`LeaseLost` if the lease is lost, may have expired, or was ended by its
-        holder. It sends no request, so you can call it before each side effect."""
+        holder. It sends no request, so it is cheap, but notices an erase or an operator's action
+        only after the next heartbeat."""
         lost = self._holding.time.over()
         if lost is not None:
             raise copy.copy(lost)
@@ -142,23 +144,24 @@ class Held:
         not commit or roll back. If ``body`` raises, its writes are rolled back, and the exception
         propagates.
 
-        - ``step``: a name that distinguishes several transactions under one lease.
+        - ``step``: a name for each of several transactions under one lease. Reusing a step that has
+          succeeded under this lease raises :class:`InvalidArgument`.
         - ``wait``: how long to wait for another holder's open transaction. The default is 5
-          seconds. MySQL, unlike MariaDB, uses the connection's lock timeout instead.
+          seconds. SQLite and MySQL (but not MariaDB) use the connection's lock timeout instead.
         - ``codec`` or ``returns``: the serializer, or the result's type for the JSON codec. The
           default is the codec of the call that has the lease. If that is the JSON codec, the return
           annotation of ``body`` gives the type.
         - ``schema``: the database schema that contains the receipts table.
         - ``join``: what to do if a Django connection or a Session already has a transaction open.
           By default, the receipt joins it with a warning, and the record is completed only after
-          you commit. True omits the warning, and False refuses the call. Any other connection must
-          be idle.
+          you commit. True omits the warning, and False refuses the call. Other connections must be
+          idle, except for a middleware's transaction.
         - ``isolation``: "read committed", "repeatable read" or "serializable". The default is the
           connection's level.
 
         Raises :class:`FingerprintMismatch` if the receipt belongs to a different request, and
         :class:`AlreadyInProgress` if ``wait`` runs out. After these errors, and after a commit with
-        an unknown outcome, the record is not completed even if the action returns.
+        an unknown outcome, the record is not completed unless a retry of the step succeeds.
         """
         work: drivers.Work[T] = self._transaction(
             body, step, wait, codec, returns, schema, join, isolation
@@ -190,8 +193,8 @@ class Held:
 
         Raises :class:`FingerprintMismatch` if the receipt belongs to a different request, and
         :class:`AlreadyInProgress` if another holder's transaction stays open for ``wait`` seconds
-        (5 by default; MySQL uses the connection's lock timeout). :meth:`transaction` describes the
-        other options.
+        (5 by default; MySQL and SQLite use the connection's lock timeout). :meth:`transaction`
+        describes the other options.
         """
         work: drivers.Work[T] = self._transaction(
             body, step, wait, codec, returns, schema, join, isolation

@@ -51,18 +51,19 @@ class NotKept:
 
 @dataclass(frozen=True)
 class Busy:
-    """The outcome of an item of ``once_many`` that another caller is processing. Its action did not
-    start here, or found its SQL receipt locked. That caller may still fail, so redeliver the item
-    later."""
+    """The outcome of an item of ``once_many`` whose record another caller holds. Its action did not
+    start here, or found its SQL receipt locked. Redeliver the item later. If ``error.expired`` is
+    true, the record may need an operator first."""
 
     error: AlreadyInProgress
 
 
 @dataclass(frozen=True)
 class Failed:
-    """The outcome of an item of ``once_many`` that is not done, and must be redelivered. ``error``
-    is what the action, ``key`` or ``fingerprint`` raised, or a :class:`TenureError`. The subclass
-    :class:`Unrecorded` differs: its action has succeeded, and it may need no redelivery."""
+    """The outcome of an item of ``once_many`` that is not done. Redeliver it, unless the error is
+    permanent, such as :class:`FingerprintMismatch`. ``error`` is what the action, ``key`` or
+    ``fingerprint`` raised, or a :class:`TenureError`. The subclass :class:`Unrecorded` differs: its
+    action has succeeded, and it may need no redelivery."""
 
     error: Exception
 

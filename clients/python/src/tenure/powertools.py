@@ -112,8 +112,8 @@ class TenurePersistenceLayer(BasePersistenceLayer):
         self, data: dict[str, Any], remaining_time_in_millis: int | None = None
     ) -> None:
         """Acquires the lease for the event ``data``, for ``remaining_time_in_millis``. Powertools
-        calls this method before the function runs. Raises IdempotencyItemAlreadyExistsError if the
-        event is in progress or has completed."""
+        calls this method before the function runs. Raises IdempotencyItemAlreadyExistsError for a
+        duplicate, but :class:`tenure.ResultNotKept` if the earlier result was not kept."""
         # The utility converts that into a time of day, which is an hour off when summer time ends.
         invocation = _Invocation(data, self.function_name, remaining_time_in_millis)
         try:
@@ -125,7 +125,7 @@ class TenurePersistenceLayer(BasePersistenceLayer):
 
     def save_success(self, data: dict[str, Any], result: dict[str, Any]) -> None:
         """Stores ``result`` as the response to the event ``data``. Powertools calls this method
-        after the function returns. If the result is too large or cannot be serialized, the method
+        after the function returns. If the result exceeds 1 MiB or cannot be serialized, the method
         raises, and completes the record without it, so the function does not run again."""
         invocation = self._take(data)
         with self._serving(invocation):

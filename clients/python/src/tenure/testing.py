@@ -227,6 +227,7 @@ class Cluster:
         "get", "wait", "list", "purge" or "erase". None matches any. The keyword arguments
         ``scope``, ``key`` and ``holder`` narrow the match. The first ``skip`` matching requests (0
         by default) pass normally, and the next ``times`` requests (1 by default) get the fault.
+        Each command of a batch counts as a request, but a loss or a delay affects its whole batch.
         """
         counts: dict[str, Any] = {name: on.pop(name) for name in ("skip", "times") if name in on}
         body = {"on": {"op": op, **on}, "do": do, **counts}

@@ -41,7 +41,7 @@ def drf_user(request: Any, *, tenant: Tenant = None) -> Any:
     view, and returns the user's primary key as a string. Pass ``tenant`` if users of different
     tenants can have the same primary key.
 
-    If authentication fails, returns the view's own 401 or 403 response, which the middleware sends.
+    If no user is authenticated, returns the view's own 401 or 403 response, even for a public view.
     With ``allow_anonymous``, returns None for a request without credentials, which then reaches the
     view.
 

@@ -58,9 +58,9 @@ def transaction(
 
     The transaction also stores the result in a *receipt*, a row of the table ``tenure_receipts``. A
     duplicate returns that result without calling ``body``. A concurrent duplicate waits in the
-    database for up to ``wait`` seconds (5 by default; MySQL uses the connection's lock timeout),
-    and then raises :class:`AlreadyInProgress`. If both calls have a ``fingerprint`` and the two
-    differ, the duplicate raises :class:`FingerprintMismatch`.
+    database for up to ``wait`` seconds (5 by default; MySQL and SQLite use the connection's lock
+    timeout), and then raises :class:`AlreadyInProgress`. If both calls have a ``fingerprint`` and
+    the two differ, the duplicate raises :class:`FingerprintMismatch`.
 
     ``db`` is a psycopg 3 or Django connection, a SQLAlchemy Engine, Connection or Session, or an
     :class:`Adapter`. ``body`` gets the library's transaction object, and must not commit or roll
@@ -96,9 +96,9 @@ async def atransaction(
 
     The transaction also stores the result in a *receipt*, a row of the table ``tenure_receipts``. A
     duplicate returns that result without calling ``body``. A concurrent duplicate waits in the
-    database for up to ``wait`` seconds (5 by default; MySQL uses the connection's lock timeout),
-    and then raises :class:`AlreadyInProgress`. If both calls have a ``fingerprint`` and the two
-    differ, the duplicate raises :class:`FingerprintMismatch`.
+    database for up to ``wait`` seconds (5 by default; MySQL and SQLite use the connection's lock
+    timeout), and then raises :class:`AlreadyInProgress`. If both calls have a ``fingerprint`` and
+    the two differ, the duplicate raises :class:`FingerprintMismatch`.
 
     ``db`` is an asyncpg Pool or Connection, a psycopg 3 AsyncConnection, a SQLAlchemy AsyncEngine,
     AsyncConnection or AsyncSession, or an :class:`AsyncAdapter`. ``body`` gets the library's

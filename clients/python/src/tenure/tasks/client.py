@@ -73,9 +73,10 @@ class AsyncClient(Settings):
 
     - ``endpoints``: the ``host:port`` addresses of some nodes (HTTP or RPC ports), or the
       ``https://`` URL of a gateway. The default is the environment variable TENURE_ENDPOINTS.
-    - ``timeout``: the limit for a call with all its retries, not counting its ``wait``. The default
-      is 10 seconds. Most methods can override it. A call that exceeds it raises
-      :class:`OutcomeUnknown` if its command may have committed, and otherwise :class:`Unavailable`.
+    - ``timeout``: the limit for a call with all its retries (10 seconds), not counting its ``wait``
+      or time in the client's own queue in a burst. Most methods can override it. A call that
+      exceeds it raises :class:`OutcomeUnknown` if its command may have committed, and otherwise
+      :class:`Unavailable`.
     - ``send_timeout`` and ``dial_timeout``: the limits for one response (4 seconds) and for opening
       a connection (1 second).
     - ``holder``: the display name on this client's leases. The default is ``hostname:pid``.
@@ -85,12 +86,13 @@ class AsyncClient(Settings):
     - ``region`` (or TENURE_REGION): sends calls to the nearest endpoint in this region, which
       serves duplicates without a round trip to the leader.
     - ``codec``: serializes the results of :meth:`once`. The default is JSON.
-    - ``strict_results``: raises :class:`ResultNotSerializable` for a result that does not decode to
-      an equal value. By default, that is logged and counted in :attr:`read_back_failures`.
+    - ``strict_results``: raises :class:`ResultNotSerializable` for a result that fails the
+      read-back check (see :class:`Json` and :class:`Codec`). By default, that is logged and counted
+      in :attr:`read_back_failures`.
     - ``record_within``: how long to retry storing a result in the background (5 minutes).
     - ``close_timeout``: how long closing waits for lock blocks and cleanup requests (3 seconds).
-    - ``observer``: a callback that gets an :class:`Event` for metrics from :meth:`once` and
-      :meth:`lease`. It may run in any thread, and must not block.
+    - ``observer``: a callback that gets an :class:`Event` for metrics, but not from low-level calls
+      such as :meth:`acquire`. It may run in any thread, and must not block.
     - ``ca`` (or TENURE_CA): the path of a PEM file with the certificates to trust.
     - ``credential`` (or TENURE_CREDENTIAL): a secret of the form ``tnr_ID_SECRET``.
       ``credential_file`` (or TENURE_CREDENTIAL_FILE) is the path of a file that contains it.
@@ -111,10 +113,11 @@ class AsyncClient(Settings):
 
     async def aclose(self) -> None:
         """Closes the client's connections, after waiting until the results of finished actions are
-        stored or their retries end (``record_within``). It does not wait for running actions. Calls
-        that are waiting for a lock raise :class:`Unavailable`, and so do new ``lock`` calls
-        meanwhile. Running lock blocks and cleanup requests get up to ``close_timeout`` (3 seconds
-        by default) to finish. The client can be used again afterwards."""
+        stored or their retries end (``record_within``). It does not wait for running actions or
+        open SQL transactions. Waiting ``lock`` calls raise :class:`Unavailable`, and meanwhile so
+        do new ones, except inside a running block or action. Running lock blocks and cleanup
+        requests get up to ``close_timeout`` (3 seconds by default) to finish. The client can be
+        used again afterwards."""
         connections = self._connections()
         with self._keeper.closing() as until:
             await connections.drive(self._keeper.wait_for_locks(until))
@@ -122,10 +125,9 @@ class AsyncClient(Settings):
             await connections.drive(self._keeper.drain(until))
 
     async def shutdown(self) -> None:
-        """Closes the client permanently, after waiting until the results of finished actions are
-        stored or their retries end (``record_within``). It does not wait for running actions. Calls
-        that are waiting for a lock raise :class:`Unavailable`, and so does any later ``lock``,
-        ``lease`` or ``once``."""
+        """Closes the client like :meth:`aclose`, which waits for pending results but not for
+        running actions. Any later ``lock``, ``lease``, ``once`` or item of ``once_many`` fails with
+        :class:`Unavailable`. Low-level calls, such as :meth:`acquire`, still work."""
         with self._keeper.closing():
             try:
                 await self.aclose()
@@ -190,8 +192,9 @@ class AsyncClient(Settings):
         without a result.
 
         ``token`` is the fencing token from the acquire. Raises :class:`LeaseLost` if it no longer
-        holds the record, and :class:`PayloadTooLarge` for a payload over 1 MiB. Repeating the call
-        is safe, and leaves the first result in place.
+        holds the record, and :class:`PayloadTooLarge` for a payload over 1 MiB. A payload over the
+        scope's ``--max-result-size`` completes the record, but is not kept. Repeating the call is
+        safe, and leaves the first result in place.
         """
         command = Complete(scope, key, token, payload, ttl)
         call = operations.complete(self._cluster, command, self._cluster.limits(timeout))
@@ -376,7 +379,8 @@ class AsyncClient(Settings):
           ends the lease so that the next holder sees ``may_have_run``, and "keep" lets the lease
           expire. The default is to release, but to abandon if an earlier run may have had its side
           effect, or the scope's takeover policy is manual. An interrupt or a cancellation never
-          releases, and :class:`Unsure` always lets the lease expire.
+          releases, nor does an error after a committed receipt. :class:`Unsure`, ``keep()`` and a
+          lost lease override this option, and let the lease expire.
         """
         given = Given(lease=lease, ttl=ttl, wait=wait, timeout=timeout, on_error=on_error)
         options = self._options(given)
@@ -405,10 +409,11 @@ class AsyncClient(Settings):
         """Returns a context manager that holds a distributed lock during its block. The lock is not
         reentrant.
 
-        Entering the block waits for the lock in FIFO order, by default forever. After ``timeout``
-        seconds, it raises :class:`AlreadyInProgress`, so 0 is a try-lock. If the cluster is
-        unreachable, it raises :class:`Unavailable` or :class:`OutcomeUnknown`, unless
-        ``wait_through_outage`` makes it keep waiting until ``timeout``.
+        Entering the block waits for the lock, by default forever, normally in FIFO order. It raises
+        :class:`AlreadyInProgress` after ``timeout`` seconds (0 is a try-lock), or if the holder's
+        lease has expired in a manual scope. If the cluster is unreachable, it raises
+        :class:`Unavailable` or :class:`OutcomeUnknown`, unless ``wait_through_outage`` makes it
+        keep waiting until ``timeout``. An outage can add the client's ``timeout`` to the wait.
 
         Leaving the block releases the lock, also after an exception, except that in a manual scope
         an exception leaves the lock for an operator. After ``keep`` or :class:`Unsure`, the lock is
@@ -506,8 +511,8 @@ class AsyncClient(Settings):
         itself, and ``key``, ``fingerprint`` and ``attempt`` may be functions of its arguments.
 
         The client holds a lease while ``fn`` runs, and extends it with heartbeats. ``fn`` can still
-        run twice, if its process crashes or is paused for longer than the lease. The second run
-        then sees ``current_lease().may_have_run``.
+        run twice, for example after a crash, or a pause or outage that outlasts the lease. The
+        second run then sees ``current_lease().may_have_run``.
 
         If ``fn`` raises, the exception propagates and nothing is stored. By default the record is
         deleted, and the next caller runs ``fn`` again. After a cancellation, an interrupt, a
@@ -537,9 +542,12 @@ class AsyncClient(Settings):
           crash, gets its own lease back if that attempt still holds the record.
         - ``codec`` or ``returns``: the serializer, or the result's type for the default JSON codec.
           The type defaults to the return annotation of ``fn``.
-        - ``shrink``: a function that makes a smaller value to store, if the result is too large.
+        - ``shrink``: a function that makes a smaller value to store, if the result is refused as
+          too large. A result that only exceeds the scope's ``--max-result-size`` is dropped
+          instead.
         - ``on_error``: how the lease ends if ``fn`` raises an ordinary exception: "release" (delete
-          the record), "abandon" or "keep" (let the lease expire).
+          the record), "abandon" or "keep" (let the lease expire). See :meth:`lease` for what
+          overrides this option.
         - ``timeout``: the limit for acquiring, and again for storing the result. It does not limit
           ``fn``. The default is the client's ``timeout``.
         - ``max_hold``: how long ``fn`` may run before its heartbeats stop, so that a hung ``fn``
@@ -552,8 +560,9 @@ class AsyncClient(Settings):
         - ``return_early``: returns before the result is stored, which saves the latency of one
           commit. A crash can then repeat an action whose caller saw success, and other clients can
           briefly see it in progress. A later failure is logged, and counted in
-          :attr:`early_return_failures`. The call still waits in a manual scope, with ``shrink``, if
-          little of its lease is left, and while earlier results fail to be stored or are backed up.
+          :attr:`early_return_failures`. The call may still wait, for example in a manual scope,
+          with ``shrink``, in a Celery or pool worker process, or while earlier results are backed
+          up.
         """
         given = Given(
             lease=lease,
@@ -678,8 +687,9 @@ class AsyncClient(Settings):
         The action runs for one new item at a time, in order, and a failure does not stop the later
         items. Items with the same key run once. An item does not start if its lease was lost. With
         ``together=True``, the action is called once with the list of all new items, and returns a
-        list with one result per item, or None to store None for each. If that call raises, all the
-        items fail, and their next holders see ``may_have_run``.
+        list with one result per item, or None to store None for each. A list of another length
+        completes all the items without results. If the action raises, all the items fail,
+        ``on_error`` is ignored, and their next holders see ``may_have_run``.
 
         Returns one outcome per item: :class:`Ran`, :class:`Replayed`, :class:`NotKept`,
         :class:`Busy`, :class:`Failed` or :class:`Unrecorded`. ``committable`` on the returned

@@ -145,8 +145,10 @@ class AsyncLease(Held):
         the record without a result. If the caller is cancelled, the client still stores the result
         in the background.
 
+        A payload over the scope's ``--max-result-size`` completes the record, but is not kept.
         Raises :class:`LeaseLost` if the record was taken over or deleted. After
-        :class:`PayloadTooLarge`, call again with a smaller payload.
+        :class:`PayloadTooLarge`, call again with a smaller payload, or the record is completed
+        without its result.
         """
         return _result(self._start(self._complete(payload, ttl, timeout)))
 

@@ -100,10 +100,10 @@ class Lease(Held, SignalSafe):
         for ``ttl`` seconds (by default, the TTL of the acquire). A ``payload`` of None completes
         the record without a result. The event ``lost`` is set before the request is sent.
 
-        Raises :class:`LeaseLost` if the record was taken over or deleted. Any other error whose
-        ``can_commit`` is false does not end the lease. After :class:`PayloadTooLarge`, call again
-        with a smaller payload. If you do not, the record is completed without its result, and
-        duplicates of ``once`` raise :class:`ResultNotKept`.
+        A payload over the scope's ``--max-result-size`` completes the record, but is not kept.
+        Raises :class:`LeaseLost` if the record was taken over or deleted. After
+        :class:`PayloadTooLarge`, call again with a smaller payload. If you do not, the record is
+        completed without its result, and duplicates of ``once`` raise :class:`ResultNotKept`.
         """
         return self._connections().drive(self._complete(payload, ttl, timeout))
 
