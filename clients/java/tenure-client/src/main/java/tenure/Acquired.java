@@ -27,8 +27,8 @@ public record Acquired(
   private static final long NEVER_MS = (1L << 53) - 1;
 
   /**
-   * Returns whether the key's scope has the manual takeover policy. There, an expired lease is not
-   * taken over by the next caller, but waits for an operator.
+   * Returns whether the key's scope had the manual takeover policy when this lease was granted. If
+   * such a lease expires, it waits for an operator.
    */
   public boolean manual() {
     return ttlUntilMs == NEVER_MS;

@@ -22,7 +22,7 @@ import tenure.internal.Limits;
  *
  * <p>Cancelling a call's future, or ending it with {@code orTimeout}, prevents an action that has
  * not started yet. An action that has started continues: it holds its lease until its {@code
- * CompletionStage} completes, and its result is stored.
+ * CompletionStage} completes, and {@code once} stores its result.
  */
 public final class AsyncTenure {
   private final Cluster cluster;
@@ -137,9 +137,10 @@ public final class AsyncTenure {
    * Acquires the lease of the key {@code name}, and renews it until the action's {@code
    * CompletionStage} completes. The stage's value is passed to the caller, and is not stored. If
    * the stage succeeds and the action has not called {@link Lease#complete}, the record is deleted,
-   * so the key can be used again. After {@link Lease#keep} or a SQL receipt, the record stays
-   * instead. The future fails with {@link InProgressException} or {@link AlreadyCompleteException}
-   * if the key is held or completed.
+   * so the key can be used again. After {@link Lease#keep}, a SQL receipt or a lost lease, the
+   * record stays instead. Losing the lease does not by itself fail the call: use {@link
+   * Lease#check}. The future fails with {@link InProgressException} or {@link
+   * AlreadyCompleteException} if the key is held or completed.
    */
   public <T> CompletableFuture<T> withLease(
       Name name, Options options, Action<? extends CompletionStage<T>, Exception> action) {
@@ -156,11 +157,11 @@ public final class AsyncTenure {
   }
 
   /**
-   * Waits for the distributed lock {@code name} in FIFO order, runs {@code block}, and releases the
-   * lock when the block's {@code CompletionStage} completes. Under the manual takeover policy, a
-   * failure leaves the lock for an operator. Losing the lock does not stop the block, so watch
-   * {@link HeldLock#lost}. The future fails with {@link LeaseLostException} if the lock was lost,
-   * and with {@link InProgressException} after {@link LockOptions#timeout}.
+   * Waits for the distributed lock {@code name}, normally in FIFO order, runs {@code block}, and
+   * releases the lock when the block's {@code CompletionStage} completes. Under the manual takeover
+   * policy, a failure leaves the lock for an operator. Losing the lock does not stop the block, so
+   * watch {@link HeldLock#lost}. The future fails with {@link LeaseLostException} if the lock was
+   * lost, and with {@link InProgressException} after {@link LockOptions#timeout}.
    */
   public <T> CompletableFuture<T> lock(
       Name name,

@@ -4,8 +4,8 @@ import java.time.Duration;
 import java.util.Optional;
 
 /**
- * Describes one finished call for metrics: a {@code once}, a {@code lock}, or an HTTP request with
- * an idempotency key. A report never contains the key. Register a listener for reports with {@link
+ * Describes one finished call for metrics: a {@code once}, a {@code lock}, or a request of the
+ * idempotency filter. A report never contains the key. Register a listener for reports with {@link
  * TenureBuilder#callListener}.
  */
 public final class CallReport {

@@ -97,10 +97,11 @@ public final class CallTracker {
   }
 
   /**
-   * Reports the measured call to the client's call listeners later, once both its action and its
-   * lease have ended. The outcome then says whether the result was stored. Use this method if the
-   * lease outlives the call, for example until a SQL transaction commits. Call {@link
-   * #actionStarted} first. No report is sent until you also call {@link #actionEnded}.
+   * Reports the measured call to the client's call listeners later, once its action has ended and
+   * its lease has {@linkplain Lease#settled settled}. The outcome then says whether the result was
+   * stored. Use this method if the lease outlives the call, for example until a SQL transaction
+   * commits. Call {@link #actionStarted} first. No report is sent until you also call {@link
+   * #actionEnded}.
    */
   public void endWithLease() {
     action.thenAcceptBoth(

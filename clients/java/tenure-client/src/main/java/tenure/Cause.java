@@ -54,8 +54,8 @@ public enum Cause {
   /**
    * Classifies an action's exception, including its causes and suppressed exceptions. An {@link
    * UnsureException}, or a future's {@link TimeoutException} or {@link CancellationException},
-   * gives {@link #UNSURE}, because the work may still be running. An interrupt or an I/O timeout
-   * gives {@link #CUT_OFF}, and anything else {@link #FAILED}.
+   * gives {@link #UNSURE}, because the work may still be running. An interrupt or another class
+   * named {@code *TimeoutException} gives {@link #CUT_OFF}, and anything else {@link #FAILED}.
    */
   public static Cause of(Throwable error) {
     Cause cause = FAILED;

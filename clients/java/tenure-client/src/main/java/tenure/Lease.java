@@ -159,10 +159,11 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
-   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}, until a sweep deletes
-   * the row. An exception from {@code body} rolls back. The result is serialized with {@code
-   * codec}. The lease itself is completed as usual, when the action returns.
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. Later leases
+   * get the stored result without running {@code body}, until a sweep deletes the row. Each receipt
+   * of one lease needs its own {@link ReceiptOptions#step}. An exception from {@code body} rolls
+   * back. The result is serialized with {@code codec}. The lease itself is completed as usual, when
+   * the action returns.
    *
    * <p>With the Spring Boot starter, the body joins the thread's open transaction on {@code
    * database}, and the lease is completed only after that commits.
@@ -180,9 +181,10 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
-   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}, until a sweep deletes
-   * the row. An exception from {@code body} rolls back. The result is stored as JSON.
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. Later leases
+   * get the stored result without running {@code body}, until a sweep deletes the row. Each receipt
+   * of one lease needs its own {@link ReceiptOptions#step}. An exception from {@code body} rolls
+   * back. The result is stored as JSON.
    */
   public <T, X extends Throwable> T transaction(
       DataSource database, Class<T> type, TransactionBody<T, X> body) throws SQLException, X {
@@ -191,10 +193,10 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
-   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}, until a sweep deletes
-   * the row. An exception from {@code body} rolls back. The connection must be in auto-commit mode,
-   * and stays open.
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. Later leases
+   * get the stored result without running {@code body}, until a sweep deletes the row. Each receipt
+   * of one lease needs its own {@link ReceiptOptions#step}. An exception from {@code body} rolls
+   * back. The connection must be in auto-commit mode, and stays open.
    */
   public <T, X extends Throwable> T transaction(
       Connection connection, Codec<T> codec, ReceiptOptions receipt, TransactionBody<T, X> body)
@@ -204,10 +206,10 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
-   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}, until a sweep deletes
-   * the row. An exception from {@code body} rolls back. The result is stored as JSON. The
-   * connection must be in auto-commit mode, and stays open.
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. Later leases
+   * get the stored result without running {@code body}, until a sweep deletes the row. Each receipt
+   * of one lease needs its own {@link ReceiptOptions#step}. An exception from {@code body} rolls
+   * back. The result is stored as JSON. The connection must be in auto-commit mode, and stays open.
    */
   public <T, X extends Throwable> T transaction(
       Connection connection, Class<T> type, TransactionBody<T, X> body) throws SQLException, X {
@@ -216,10 +218,11 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
-   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}, until a sweep deletes
-   * the row. An exception from {@code body} rolls back. The adapter's database library runs the
-   * transaction, and {@code body} receives its transaction object.
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. Later leases
+   * get the stored result without running {@code body}, until a sweep deletes the row. Each receipt
+   * of one lease needs its own {@link ReceiptOptions#step}. An exception from {@code body} rolls
+   * back. The adapter's database library runs the transaction, and {@code body} receives its
+   * transaction object.
    */
   public <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database,
@@ -232,10 +235,11 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
-   * transaction that also stores its result in a {@linkplain Receipts receipt} row. If that row
-   * already exists, returns the stored result without running {@code body}, until a sweep deletes
-   * the row. An exception from {@code body} rolls back. The result is stored as JSON. The adapter's
-   * database library runs the transaction, and {@code body} receives its transaction object.
+   * transaction that also stores its result in a {@linkplain Receipts receipt} row. Later leases
+   * get the stored result without running {@code body}, until a sweep deletes the row. Each receipt
+   * of one lease needs its own {@link ReceiptOptions#step}. An exception from {@code body} rolls
+   * back. The result is stored as JSON. The adapter's database library runs the transaction, and
+   * {@code body} receives its transaction object.
    */
   public <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database, Class<T> type, ReceiptAdapter.Body<Tx, T, X> body)
@@ -258,7 +262,8 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Stores {@code payload} as the key's result, so that duplicates get it instead of running the
-   * action. Pass null to mark the key as done without a result.
+   * action. Pass null to mark the key as done without a result. If the lease's receipt has joined
+   * an open transaction, use {@link #record} instead.
    *
    * <p>If the cluster does not confirm in time, this method throws, and the client keeps retrying
    * in the background. If the payload is too large or invalid, this method throws, and you can call
@@ -326,8 +331,9 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Serializes {@code value} with {@code codec}, stores it as the key's result, and ends the lease,
-   * without blocking. The future fails with {@link NotRecordedException} if the value is not
-   * stored, or not confirmed yet. Cancelling the future does not stop the write.
+   * without blocking. The future fails where {@link #record} throws, so in a joined transaction or
+   * a fallback it can succeed without a stored result. Cancelling the future does not stop the
+   * write.
    */
   public <T> CompletableFuture<Void> recordAsync(Codec<T> codec, T value) {
     return cluster.handOut(result.saveOrKeepReceipt(codec, value).thenApply(payload -> null));
@@ -364,9 +370,9 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Gives up the lease without storing a result. Depending on {@code cause}, the client deletes the
-   * record, expires the lease now, or lets the lease run out. Does nothing if the lease has already
-   * ended. An interrupt does not abort this method, and in an outage the client retries in the
-   * background, unless you set {@link Options#attempt}.
+   * record, expires the lease now, or lets the lease run out. A result that is stored, or still
+   * being stored, is not undone. An interrupt does not abort this method, and in an outage the
+   * client retries in the background, unless you set {@link Options#attempt}.
    */
   public void end(Cause cause) {
     holding.bounded(finish(cause)).exceptionally(timeout -> null).join();
@@ -374,11 +380,10 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Gives up the lease after the action has thrown {@code error}. After an ordinary exception, the
-   * record is deleted by default, so that a retry runs the action again. After an interrupt, a
-   * timeout, an {@link UnsureException}, {@link #keep}, a takeover or a SQL receipt, and under the
-   * manual takeover policy, the record stays instead, and the next holder sees {@link #mayHaveRun}
-   * as true. Does nothing if the lease has already ended. Call this method on the action's thread,
-   * because it checks that thread's interrupt status.
+   * record is deleted by default, so that a retry runs the action again. {@link Options#onError}
+   * lists the cases, such as a timeout, in which the record stays. Does nothing if the lease has
+   * already ended. Call this method on the action's thread, because it checks that thread's
+   * interrupt status.
    */
   public void end(Throwable error) {
     end(Cause.of(error, Thread.currentThread().isInterrupted()));
@@ -386,8 +391,8 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Gives up the lease without storing a result, and without blocking. Depending on {@code cause},
-   * the client deletes the record, expires the lease now, or lets the lease run out. Does nothing
-   * if the lease has already ended.
+   * the client deletes the record, expires the lease now, or lets the lease run out. A result that
+   * is stored, or still being stored, is not undone.
    */
   public CompletableFuture<Void> endAsync(Cause cause) {
     return cluster.handOut(finish(cause));
@@ -396,9 +401,8 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Ends the lease. A result that is still being stored continues in the background. If the lease
    * is neither completed nor released, the action counts as failed: by default the record is
-   * deleted, so that the next caller runs the action again. If the thread is interrupted, after
-   * {@link #keep}, a takeover or a SQL receipt, and under the manual takeover policy, the record
-   * stays instead, and the next holder sees {@link #mayHaveRun} as true.
+   * deleted, so that the next caller runs the action again. {@link Options#onError} lists the
+   * cases, such as an interrupt or {@link #keep}, in which the record stays.
    */
   @Override
   public void close() {
@@ -406,8 +410,9 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Returns a future that completes when the client has no work left for this lease: the lease has
-   * ended, and any background write of its result has succeeded or been given up.
+   * Returns a future that completes when the client has no work left for this lease: the lease was
+   * closed or ended, and any background write of its result has succeeded or been given up. Calling
+   * only {@code complete} or {@code release} is not enough.
    */
   public CompletableFuture<Void> settled() {
     // Not on the program's executor: the filter admits requests by this.

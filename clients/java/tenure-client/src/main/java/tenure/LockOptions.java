@@ -37,7 +37,8 @@ public final class LockOptions {
   /**
    * Returns a copy that sets how long to wait for the lock. By default there is no limit, and zero
    * tries once without waiting. If the lock is still held after this time, the call throws {@link
-   * InProgressException}. Only a call without a limit waits through any outage of the cluster.
+   * InProgressException}. An outage can add the client's timeout to this time. A call without a
+   * limit waits through outages.
    */
   public LockOptions timeout(Duration timeout) {
     return new LockOptions(options, Time.checked("timeout", timeout), limit, holder);

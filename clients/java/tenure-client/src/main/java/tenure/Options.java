@@ -7,7 +7,7 @@ import tenure.internal.Time;
 
 /**
  * The options of one call, such as its lease length and TTL. Options are immutable: each method
- * returns a changed copy. A call ignores the options that do not apply to it.
+ * returns a changed copy. Not every option applies to every call.
  */
 public final class Options {
   private static final Options DEFAULTS = new Options();
@@ -58,10 +58,9 @@ public final class Options {
   }
 
   /**
-   * Returns a copy that sets the time to live of the key's record, counted from the acquire and
-   * again from the completion. A duplicate that arrives after the record has expired runs the
-   * action again. Under the manual takeover policy, only a completed record expires. The default is
-   * 24 hours.
+   * Returns a copy that sets how long the key's result is stored after its completion. A later
+   * duplicate runs the action again. After a crash, the unfinished record stays for at least this
+   * time from its acquire. The default is 24 hours.
    */
   public Options ttl(Duration ttl) {
     return with(copy -> copy.ttl = Time.checked("ttl", ttl));
@@ -71,7 +70,7 @@ public final class Options {
    * Returns a copy that sets how long a duplicate call waits for the key's current holder to
    * finish, before it reports that the key is in progress. If the holder fails meanwhile, the
    * waiting call can get the lease and run the action. The default is not to wait, and the maximum
-   * is a day.
+   * is a day. {@code acquireAll} refuses a wait.
    */
   public Options waitUpTo(Duration wait) {
     if (Time.checked("wait", wait).compareTo(Defaults.WAIT_MAX) > 0) {
@@ -83,8 +82,8 @@ public final class Options {
 
   /**
    * Returns a copy that sets the time limit for each request to the cluster, including its retries.
-   * The limit covers neither the action nor the wait for another holder. The default is the
-   * client's timeout, normally 10 seconds.
+   * The limit excludes the action, the wait for another holder, and queueing in the client during a
+   * burst. The default is the client's timeout, normally 10 seconds.
    */
   public Options timeout(Duration timeout) {
     return with(copy -> copy.timeout = Time.checked("timeout", timeout));
@@ -103,7 +102,7 @@ public final class Options {
   /**
    * Returns a copy that sets the attempt ID, of 1 to 64 characters. By default, or with null, each
    * call gets a random ID. A process that restarts and acquires with the same ID gets its own lease
-   * back, without waiting for it to expire. Two concurrent callers must not share an ID.
+   * back at once, if it still holds the key. Two concurrent callers must not share an ID.
    */
   public Options attempt(String attempt) {
     return with(copy -> copy.attempt = attempt);
@@ -112,7 +111,8 @@ public final class Options {
   /**
    * Returns a copy that sets a deadline, in milliseconds on the cluster's clock, which can lag
    * behind Unix time. A command that the cluster processes later changes nothing, and fails with
-   * {@link TooLateException}. By default there is no deadline.
+   * {@link TooLateException}. In {@code once} and other calls that renew a lease, only the acquire
+   * has the deadline. By default there is none.
    */
   public Options notAfterMs(long notAfterMs) {
     return with(copy -> copy.notAfterMs = notAfterMs);
@@ -153,10 +153,9 @@ public final class Options {
    * {@code withLease} may hold its lease. By default there is no limit. After that time, renewals
    * stop, the lease counts as lost, and a blocking action is interrupted.
    *
-   * <p>Once the action has stopped, the next caller can take over at once; with {@link #onError}
-   * set to {@link Ending#KEEP}, only after the lease expires; under the manual takeover policy,
-   * only after an operator acts. A late result is still stored, unless another caller has taken
-   * over.
+   * <p>Once the action has stopped, the next caller can normally take over at once; with {@link
+   * #onError} set to {@link Ending#KEEP}, only after the lease expires; under the manual takeover
+   * policy, only after an operator acts. A late result may still be stored.
    */
   public Options maxHold(Duration maxHold) {
     if (Time.checked("maxHold", maxHold).isZero()) {
@@ -193,8 +192,8 @@ public final class Options {
    * crash can repeat an action whose caller saw success, and other clients briefly see the key as
    * in progress. A later failure is logged, and reported as a {@link ResultWarning}.
    *
-   * <p>The call still waits in a scope with the manual takeover policy, in a joined SQL
-   * transaction, near the end of its lease, and while writes are failing or backed up. An enclosing
+   * <p>The option is ignored, for example, under the manual takeover policy, in a joined SQL
+   * transaction, near the end of the lease, and while writes are failing or backed up. An enclosing
    * {@code once} or {@code lock} on the same thread waits for the write. An enclosing asynchronous
    * call waits, for up to half its timeout, for all calls that its client began during its action.
    */

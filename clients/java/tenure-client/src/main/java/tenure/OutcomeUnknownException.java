@@ -3,11 +3,11 @@ package tenure;
 import java.util.Optional;
 
 /**
- * Thrown if a command was sent but got no response, so it may have taken effect or may still do so.
- * It is safe to repeat the command with the same attempt ID or fencing token.
+ * Thrown if a command was sent but got no definite response, so it may have taken effect or may
+ * still do so. It is safe to repeat the command with the same attempt ID or fencing token.
  *
- * <p>If the exception has a cause, that is the error of a later retry. It does not tell what
- * happened to the earlier request.
+ * <p>If the exception has a cause, that is the error of the last try. It does not tell whether the
+ * command took effect.
  */
 public final class OutcomeUnknownException extends TenureException {
   private static final long serialVersionUID = 1;

@@ -42,7 +42,7 @@ public final class Payload {
 
   /**
    * Creates a result to store from {@code text}, encoded as UTF-8, with the media type {@code
-   * text/plain}.
+   * text/plain; charset=utf-8}.
    */
   public static Payload ofText(String text) {
     byte[] body = Text.wellFormed("payload", text).getBytes(UTF_8);

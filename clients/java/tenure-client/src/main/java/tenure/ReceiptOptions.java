@@ -79,8 +79,8 @@ public final class ReceiptOptions {
 
   /**
    * Returns a copy that sets the step name, which tells apart several receipt transactions for the
-   * same key. Each step needs its own name, and is not run again once it has committed. The default
-   * is the empty string.
+   * same key. A later lease replays a committed step, but repeating it on the same lease throws.
+   * The default is the empty string.
    */
   public ReceiptOptions step(String step) {
     if (!requireNonNull(step, "step").matches("[^\\p{Cc}\\p{Cs}]{0,64}")) {

@@ -1,8 +1,8 @@
 package tenure;
 
 /**
- * Thrown if the action ran, but its serialized result exceeds the size limit, normally 1 MiB.
- * {@link #value()} has the result. The key is still marked as completed, and duplicates get {@link
+ * Thrown if the action ran, but its serialized result exceeds 1 MiB or a gateway's limit. {@link
+ * #value()} has the result. The key is still marked as completed, and duplicates get {@link
  * NoResultException}.
  *
  * <p>After {@code once}, you can first store a smaller result through {@link #lease()}. That chance

@@ -26,7 +26,7 @@ import tenure.internal.Time;
  * }</pre>
  *
  * <p>The methods block, and work on virtual threads. {@link #async()} offers them with futures.
- * Concurrent calls are batched. An interrupt ends a call with an exception, and the thread's
+ * Concurrent calls are batched. An interrupt ends a call's wait for the cluster, and the thread's
  * interrupt status stays set.
  */
 public final class Tenure implements AutoCloseable {
@@ -227,8 +227,9 @@ public final class Tenure implements AutoCloseable {
   /**
    * Runs {@code action} while holding the lease of the key {@code name}, and returns its value
    * without storing it. If the action returns and has not called {@link Lease#complete}, the record
-   * is deleted, so the key can be used again. After {@link Lease#keep} or a SQL receipt, the record
-   * stays instead.
+   * is deleted, so the key can be used again. After {@link Lease#keep}, a SQL receipt or a lost
+   * lease, the record stays instead. Losing the lease does not by itself fail the call: use {@link
+   * Lease#check}.
    *
    * @throws InProgressException if another caller still holds the lease after {@link
    *     Options#waitUpTo}
@@ -244,8 +245,8 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Waits for the distributed lock {@code name} in FIFO order, and runs {@code block} on the
-   * calling thread while holding it. The lock is not reentrant. It is released when the block
+   * Waits for the distributed lock {@code name}, normally in FIFO order, and runs {@code block} on
+   * the calling thread while holding it. The lock is not reentrant. It is released when the block
    * returns or throws, but is left to expire after {@link HeldLock#keep} or an exception that
    * {@link Cause#of(Throwable)} classifies as unsure. Under the manual takeover policy, any
    * exception leaves it for an operator. If the lock is lost, the thread is interrupted; that
@@ -281,11 +282,11 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Waits for the distributed lock {@code name} in FIFO order, runs {@code block} on the calling
-   * thread while holding it, and returns the block's value. The lock is not reentrant. It is
-   * released when the block returns or throws, but is left to expire after {@link HeldLock#keep} or
-   * an exception that {@link Cause#of(Throwable)} classifies as unsure. Under the manual takeover
-   * policy, any exception leaves it for an operator.
+   * Waits for the distributed lock {@code name}, normally in FIFO order, runs {@code block} on the
+   * calling thread while holding it, and returns the block's value. The lock is not reentrant. It
+   * is released when the block returns or throws, but is left to expire after {@link HeldLock#keep}
+   * or an exception that {@link Cause#of(Throwable)} classifies as unsure. Under the manual
+   * takeover policy, any exception leaves it for an operator.
    *
    * @throws InProgressException if another caller still holds the lock after {@link
    *     LockOptions#timeout}
@@ -561,12 +562,14 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Closes the client, after waiting for the results that it is still storing in the background. In
-   * an outage, that can take up to {@link TenureBuilder#recordWithin}, 5 minutes by default.
+   * an outage, that can take up to {@link TenureBuilder#recordWithin}, 5 minutes by default. An
+   * interrupt ends the wait, and drops those results.
    *
-   * <p>Calls that are waiting for a lock are cancelled. Blocks that hold a lock get up to the
-   * client's timeout to finish, and can still use the client on their own threads. Pending releases
-   * get {@link TenureBuilder#closeTimeout}. Afterwards, acquiring throws {@code
-   * IllegalStateException}, but a lease that is still held can be ended as usual.
+   * <p>Lock blocks get up to the client's timeout to finish, but this method does not wait for
+   * actions. Until it returns, blocks and actions can still use the client on their own threads.
+   * Other waits for a lock are cancelled. Pending releases get {@link TenureBuilder#closeTimeout}.
+   * Afterwards, acquiring throws {@code IllegalStateException}, but a lease that is still held can
+   * be ended as usual.
    */
   @Override
   public void close() {

@@ -81,8 +81,9 @@ public final class TenureBuilder {
   }
 
   /**
-   * Sets the time limit for each request to the cluster, including its retries. The limit covers
-   * neither your action nor the wait for another holder. The default is 10 seconds.
+   * Sets the time limit for each request to the cluster, including its retries. The limit excludes
+   * your action, the wait for another holder, and queueing in the client during a burst. The
+   * default is 10 seconds.
    */
   public TenureBuilder timeout(Duration timeout) {
     this.timeout = Time.checked("timeout", timeout);
@@ -130,7 +131,8 @@ public final class TenureBuilder {
   /**
    * Sets how long a call that uses {@link ReceiptFallback} waits for the cluster before it
    * continues with only its SQL receipt. The limit applies to acquiring the lease, again to ending
-   * it, and to each lookup of a receipt. The default is 1 second.
+   * it, and to each lookup of a receipt. {@link Options#waitUpTo} and {@link #fallbackLimit} can
+   * prolong the acquire. The default is 1 second.
    */
   public TenureBuilder fallbackTimeout(Duration timeout) {
     fallbackTimeout = positive("fallbackTimeout", timeout);
@@ -218,8 +220,8 @@ public final class TenureBuilder {
 
   /**
    * Sets the credential, of the form {@code tnr_ID_SECRET}, with which the client authenticates to
-   * a secured cluster. A credential turns on TLS. The default is the environment variable {@code
-   * TENURE_CREDENTIAL}.
+   * a secured cluster. A credential turns on TLS, and is refused with an {@code http://} endpoint.
+   * The default is the environment variable {@code TENURE_CREDENTIAL}.
    */
   public TenureBuilder credential(String credential) {
     this.credential = Secret.fixed(Secrets.credential(credential));
@@ -227,9 +229,9 @@ public final class TenureBuilder {
   }
 
   /**
-   * Sets a file with the credential for a secured cluster, and turns on TLS. The file is reloaded
-   * when it changes. The default is the environment variable {@code TENURE_CREDENTIAL_FILE}, unless
-   * {@code TENURE_CREDENTIAL} is set.
+   * Sets a file with the credential for a secured cluster, and turns on TLS; {@code http://}
+   * endpoints are refused. The file is reloaded when it changes. The default is the environment
+   * variable {@code TENURE_CREDENTIAL_FILE}, unless {@code TENURE_CREDENTIAL} is set.
    */
   public TenureBuilder credentialFile(Path file) {
     credential = Secrets.credential(file);
@@ -275,8 +277,9 @@ public final class TenureBuilder {
   }
 
   /**
-   * Adds a metrics listener that is warned whenever duplicates will not get an action's result as
-   * it was returned, for example because serialization changes it. The listener must not block.
+   * Adds a metrics listener that is warned if a call succeeds, but duplicates will not get its
+   * result as it was returned, for example because serialization changes it. The listener must not
+   * block.
    */
   public TenureBuilder resultListener(Consumer<ResultWarning> listener) {
     resultListeners.add(requireNonNull(listener, "listener"));
@@ -285,7 +288,7 @@ public final class TenureBuilder {
 
   /**
    * Sets a function that returns the calling thread's W3C {@code traceparent} header, or null. The
-   * client sends the header with its requests, so that the nodes' spans join your trace. The
+   * nodes' spans then join your trace, but a batch of concurrent calls joins at most one trace. The
    * default is OpenTelemetry's current span, if that library is on the class path.
    */
   public TenureBuilder traceparent(Supplier<String> traceparent) {
@@ -296,7 +299,8 @@ public final class TenureBuilder {
   /**
    * Sets the executor that starts asynchronous actions and completes the futures of {@link
    * AsyncTenure}. The default is a pool with one thread per processor (at least 4), which grows
-   * while its threads are blocked. Lease renewals never use this executor.
+   * while its threads are blocked. That pool also takes tasks that your executor rejects or runs
+   * inline. Lease renewals use neither.
    */
   public TenureBuilder executor(Executor executor) {
     this.executor = requireNonNull(executor, "executor");

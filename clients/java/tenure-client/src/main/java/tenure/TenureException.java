@@ -1,12 +1,13 @@
 package tenure;
 
 /**
- * The base class of the exceptions that the client's calls throw.
+ * The base class of the client's errors about keys, leases and the cluster. It does not cover
+ * {@link ReceiptException}, or a closed client's {@code IllegalStateException}.
  *
- * <p>If {@link #canCommit()} is false, the command changed nothing in the cluster. If it is true,
- * the outcome is unknown, and it is safe to repeat the command with the same attempt ID or fencing
- * token. A {@link NotRecordedException} always means that the action ran, and the client may still
- * store its result.
+ * <p>If {@link #canCommit()} is false, the failed command changed nothing in the cluster, although
+ * your action may have run. If it is true, the outcome is unknown, and it is safe to repeat the
+ * command with the same attempt ID or fencing token. A {@link NotRecordedException} always means
+ * that the action ran, and the client may still store its result.
  */
 public abstract sealed class TenureException extends RuntimeException
     permits AlreadyCompleteException,

@@ -86,12 +86,13 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
   }
 
   /**
-   * Returns the response that granted the lock {@code lockName}, which this thread holds. Its
-   * expiry time does not reflect later extensions. Use this method in a {@code @SchedulerLock} job
-   * to get the fencing token, and to learn from {@code mayHaveRun()} whether the previous run ended
-   * without unlocking. That is known only until the previous run's record expires.
+   * Returns the response that granted the lock {@code lockName}, which this thread acquired, even
+   * if it has expired. Its expiry time does not reflect later extensions. Use this method in a
+   * {@code @SchedulerLock} job to get the fencing token, and to learn from {@code mayHaveRun()}
+   * whether the previous run ended without unlocking. That is known only until the previous run's
+   * record expires.
    *
-   * @throws IllegalStateException if this thread does not hold that lock
+   * @throws IllegalStateException if this thread did not acquire that lock, or it was unlocked
    */
   public Acquired current(String lockName) {
     return held().stream()

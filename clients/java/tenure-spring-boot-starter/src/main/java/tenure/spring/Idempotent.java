@@ -79,8 +79,8 @@ public @interface Idempotent {
   /**
    * Whether the method's result is also stored in your SQL database, in the same transaction as its
    * writes, so that those writes happen exactly once. The method joins the current transaction, or
-   * gets a new one. Any exception rolls its writes back. The database needs the table {@code
-   * tenure_receipts}.
+   * gets a new one. It must not return a future. Any exception rolls its writes back. The database
+   * needs the table {@code tenure_receipts}.
    *
    * @see tenure.Receipts
    */
@@ -109,9 +109,9 @@ public @interface Idempotent {
   Isolation isolation() default Isolation.DEFAULT;
 
   /**
-   * Whether the method returns to its caller before the cluster has stored its result. That saves a
-   * round trip, but a crash can then repeat a call that had succeeded. The option is ignored inside
-   * a transaction, including the method's own {@code @Transactional}.
+   * Whether the method may return before the cluster has stored its result. That saves a round
+   * trip, but a crash can then repeat a call that had succeeded. The option is ignored inside a
+   * transaction, including the method's own {@code @Transactional}.
    */
   boolean returnEarly() default false;
 }

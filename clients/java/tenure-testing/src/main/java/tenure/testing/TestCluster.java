@@ -218,9 +218,9 @@ public final class TestCluster implements AutoCloseable {
   }
 
   /**
-   * Sets the takeover policy of {@code scope}. If {@code manual} is true, a key whose lease has
-   * expired stays blocked until an operator resolves it. If false, the next caller takes the key
-   * over.
+   * Sets the takeover policy for leases that are granted in {@code scope} from now on. If {@code
+   * manual} is true, a key whose lease has expired stays blocked until an operator resolves it. If
+   * false, the next caller takes the key over.
    */
   public void setPolicy(String scope, boolean manual) {
     call("POST", "policies", Map.of("scope", scope, "steal", manual ? "manual" : "auto"));
@@ -235,8 +235,8 @@ public final class TestCluster implements AutoCloseable {
   }
 
   /**
-   * Returns how many requests an injected fault has affected so far. {@code fault} is the ID that
-   * {@link #fault} returned.
+   * Returns how many requests an injected fault has affected so far, or 0 after {@link
+   * #clearFaults}. {@code fault} is the ID that {@link #fault} returned.
    */
   public int fired(long fault) {
     return call("GET", "test/faults", null)

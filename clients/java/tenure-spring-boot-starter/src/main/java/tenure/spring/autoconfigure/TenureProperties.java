@@ -67,8 +67,8 @@ public record TenureProperties(
    * @param requestLimit Maximum body size of a deduplicated request. By default, 1MB.
    * @param responseLimit Maximum size of a response body that is stored. By default, and at most,
    *     1MB.
-   * @param runningLimit Maximum number of deduplicated requests that run at a time. By default,
-   *     1024.
+   * @param runningLimit Maximum number of deduplicated requests that run or wait at a time. By
+   *     default, 1024.
    * @param unstoredHeaders Response headers that are not stored or replayed. Any list, even an
    *     empty one, replaces the default, Set-Cookie.
    */

@@ -363,9 +363,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Sets whether a response is sent before the cluster has stored it. That saves a round trip,
-     * but after a crash, a retry can run the handler again although the client saw success. The
-     * default is false.
+     * Sets whether a response may be sent before the cluster has stored it. That saves a round
+     * trip, but after a crash, a retry can run the handler again although the client saw success.
+     * The default is false.
      */
     public Builder returnEarly(boolean returnsEarly) {
       options = options.returnEarly(returnsEarly);
@@ -430,8 +430,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Sets the maximum number of deduplicated requests that this instance runs at a time. Further
-     * requests get 503. The default is 1024.
+     * Sets the maximum number of deduplicated requests that this instance handles at a time,
+     * including those that wait. Further requests get 503, even if their response is stored. The
+     * default is 1024.
      */
     public Builder runningLimit(int handlers) {
       if (handlers < 1) {
@@ -455,8 +456,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Sets the size limits and the temporary directory for multipart uploads. The filter reads the
-     * body of a deduplicated request, so it parses uploads instead of the servlet container.
+     * Sets the size limits for multipart uploads in deduplicated requests, and the base directory
+     * of {@code Part.write}. Uploads stay in memory, and {@link #requestLimit} applies first.
      */
     public Builder multipart(MultipartConfigElement config) {
       multipart = requireNonNull(config);
@@ -488,9 +489,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     /**
      * Sets the function that decides whether two requests with one idempotency key are the same
      * request. The function receives the request and its body, and returns a non-null string, which
-     * the filter hashes. Once a response is stored, a retry with a different string gets 422. A
-     * takeover after a crash is not checked, except against a SQL receipt. The default compares the
-     * method, path, query and body.
+     * the filter hashes. A retry with a different string normally gets 422, even while the first
+     * request runs. A takeover after a crash is not checked, except against a SQL receipt. The
+     * default compares the method, path, query and body.
      */
     public Builder fingerprint(BiFunction<HttpServletRequest, byte[], String> ofRequestAndBody) {
       fingerprint = requireNonNull(ofRequestAndBody);
@@ -604,8 +605,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets the maximum number of handlers with a {@link #receipt} that run at the same time, per
-     * connection pool. Further requests queue. The default is one less than the connection pool's
-     * size, but at least 1. If that size is unknown, the default is no limit.
+     * connection pool. Further requests wait for up to {@link #queueTimeout}, and then get 503. The
+     * default is one less than the connection pool's size, but at least 1. If that size is unknown,
+     * the default is no limit.
      */
     public Builder transactionLimit(int transactions) {
       if (transactions < 1) {

@@ -74,7 +74,7 @@ public @interface IdempotentEndpoint {
   String fallback() default "";
 
   /**
-   * Whether the response is sent before the cluster has stored it: {@code "true"} or {@code
+   * Whether the response may be sent before the cluster has stored it: {@code "true"} or {@code
    * "false"}. That saves a round trip, but after a crash, a retry can run the handler again. If
    * empty, the filter's setting applies.
    */

@@ -77,10 +77,7 @@ public final class Problem {
     return detail;
   }
 
-  /**
-   * Returns whether the client should retry: whether the same request with the same idempotency key
-   * can succeed later.
-   */
+  /** Returns whether the client should retry the request with the same idempotency key. */
   public boolean retryable() {
     return code.isRetryable();
   }
