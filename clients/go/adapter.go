@@ -63,9 +63,10 @@ type Adapter[Tx any] struct {
 	// Exec runs one statement in tx, and returns the number of affected rows. Only the MySQL dialect
 	// calls it. If it is nil, the client uses Query, at the cost of two more statements per receipt.
 	Exec func(ctx context.Context, tx Tx, statement string, values ...any) (int64, error)
-	// ErrorCode is optional. It returns an error's SQLSTATE on PostgreSQL and its number on MySQL, or
-	// "". The default knows the errors of pgx, lib/pq and go-sql-driver/mysql, also when wrapped. A
-	// failed commit without a code has an unknown outcome.
+	// ErrorCode is optional. It returns an error's SQLSTATE on PostgreSQL and its number on MySQL,
+	// or "". The default knows the errors of pgx, lib/pq and go-sql-driver/mysql, also when
+	// wrapped. A failed commit has an unknown outcome, unless its code is a conflict or a
+	// constraint violation.
 	ErrorCode func(error) string
 }
 

@@ -43,9 +43,8 @@ func NewClient(config Config) (*Client, error) {
 	return c, nil
 }
 
-// Close refuses further acquires, cancels waiting locks, and waits until pending results are recorded, for
-// at most [Config.RecordWithin]. Call it before the process exits. [Client.Shutdown] also takes a
-// deadline.
+// Close is [Client.Shutdown] without a deadline. Call it before the process exits. In an outage it
+// blocks while pending results are retried: see [Config.RecordWithin].
 func (c *Client) Close() error {
 	return c.Shutdown(context.Background())
 }
@@ -59,8 +58,8 @@ func (c *Client) Close() error {
 // withdrawn. Meanwhile, a nested Lock call still works if it has the context of such a callback or
 // of an action.
 //
-// If ctx ends first, all heartbeats and retries stop, and actions whose results are not stored may
-// run again.
+// If Shutdown returns ctx's error, heartbeats and background retries stop, and actions whose
+// results are not stored may run again.
 func (c *Client) Shutdown(ctx context.Context) error {
 	defer c.cluster.CloseIdleConnections()
 	c.beginClose()
@@ -81,8 +80,8 @@ func (c *Client) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// An Event reports a run, a replay, a takeover or a similar occurrence, for metrics. See
-// [Config.Observe].
+// An Event reports an occurrence, such as a run or a replay, to [Config.Observe]. Low-level calls
+// such as [Client.Acquire] do not report runs, replays, takeovers or waits.
 type Event struct {
 	Kind  EventKind
 	Scope string
@@ -110,8 +109,8 @@ const (
 	EventWaited EventKind = "waited"
 	// EventUnreplayable means that an action returned a result that its duplicates cannot get.
 	EventUnreplayable EventKind = "unreplayable"
-	// EventNotRecorded means that a call returned under [WithReturnEarly], and its result then
-	// could not be stored. The action may run again.
+	// EventNotRecorded means that a call returned under [WithReturnEarly], and its result then was
+	// not confirmed as stored. The action may run again.
 	EventNotRecorded EventKind = "not_recorded"
 )
 

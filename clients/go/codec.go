@@ -13,7 +13,7 @@ import (
 type Payload struct {
 	// Type is a media type, or empty.
 	Type string
-	// Body is the encoded result, of at most 1 MiB.
+	// Body is the encoded result, of at most 1 MiB. A scope may have a lower limit.
 	Body       []byte
 	Attributes map[string]string
 }

@@ -88,8 +88,9 @@ func (c *Client) Extend(ctx context.Context, scope, key string, token uint64, le
 }
 
 // Complete stores an action's result, which may be nil, and ends the lease that token holds. When
-// it returns nil, a majority of the nodes has the result on disk. If the token no longer holds the
-// record, the error matches [ErrLeaseLost].
+// it returns nil, a majority of the nodes has the completed record on disk. A repeat with the same
+// token returns nil, and keeps the first result. If the token has lost the record, the error
+// matches [ErrLeaseLost].
 func (c *Client) Complete(ctx context.Context, scope, key string, token uint64, result *Payload, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpComplete, withPayload(one(scope, key), result), token, opts)
 	return err
@@ -111,7 +112,8 @@ func (c *Client) Abandon(ctx context.Context, scope, key string, token uint64, o
 }
 
 // AcquireAll atomically acquires up to 16 records with one fencing token: either all of them or
-// none. It sends no heartbeats. It never waits for another holder, so it cannot deadlock.
+// none. It sends no heartbeats. It cannot wait for another holder: a positive [WithWait] is an
+// error.
 func (c *Client) AcquireAll(ctx context.Context, names []Name, opts ...Option) (*Grant, error) {
 	return c.acquireAlone(ctx, several(names), opts)
 }
@@ -122,23 +124,23 @@ func (c *Client) ExtendAll(ctx context.Context, names []Name, token uint64, leas
 	return c.byHolder(ctx, wire.OpExtend, several(names), token, append(slices.Clip(opts), WithLease(lease)))
 }
 
-// CompleteAll stores one result in each of the records that the token holds. If the token no longer
-// holds one of them, the error matches [ErrLeaseLost].
+// CompleteAll stores the same result in all the named records. If the token has lost one of them,
+// nothing changes, and the error matches [ErrLeaseLost].
 func (c *Client) CompleteAll(ctx context.Context, names []Name, token uint64, result *Payload, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpComplete, withPayload(several(names), result), token, opts)
 	return err
 }
 
-// ReleaseAll deletes the records that the token holds, so that their next callers run as first
-// attempts. If the token no longer holds one of them, the error matches [ErrLeaseLost].
+// ReleaseAll deletes the named records, so that their next callers run as first attempts. If the
+// token no longer holds one of them, nothing changes, and the error matches [ErrLeaseLost].
 func (c *Client) ReleaseAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpRelease, several(names), token, opts)
 	return err
 }
 
 // AbandonAll ends the leases of several records immediately but keeps the records, so that their
-// next holders see MayHaveRun. If the token no longer holds one of them, the error matches
-// [ErrLeaseLost].
+// next holders see MayHaveRun. If the token no longer holds one of them, nothing changes, and the
+// error matches [ErrLeaseLost].
 func (c *Client) AbandonAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, several(names), token, opts)
 	return err

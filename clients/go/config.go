@@ -24,8 +24,8 @@ type Config struct {
 	// Endpoints are the HTTP or RPC addresses of some nodes, as host:port, or the URL of a gateway.
 	// The default is the comma-separated list in TENURE_ENDPOINTS.
 	Endpoints []string
-	// Region is the client's region. Calls go to the nearest endpoint in this region, which serves
-	// duplicates without a round trip to the leader. The default is TENURE_REGION.
+	// Region is the client's region. Calls prefer the nearest endpoint in this region, which can
+	// serve duplicates without a round trip to the leader. The default is TENURE_REGION.
 	Region string
 	// ClusterID is the ID of the only cluster that the client may use. The default is the cluster
 	// of the first node that the client reaches.
@@ -57,8 +57,9 @@ type Config struct {
 	// Codec serializes the results of actions. The default is [JSON].
 	Codec Codec
 
-	// Timeout limits one command, such as an acquire, including its retries. It limits neither an
-	// action nor the wait for another holder. The default is 10 s.
+	// Timeout limits one command, such as an acquire, including its retries. It does not count an
+	// action, a wait for another holder, or queueing in the client during a burst. The default is
+	// 10 s.
 	Timeout time.Duration
 	// SendTimeout is how long the client waits for a node's response before it tries another node.
 	// The default is 4 s.
@@ -76,13 +77,13 @@ type Config struct {
 	// that exports traces adds its spans to that trace. For a batch of calls, the node uses the first
 	// sampled trace. It is optional, and a span from tenureotel takes precedence.
 	TraceParent func(context.Context) string
-	// Logger receives background failures that no call returns. The default is [slog.Default].
+	// Logger receives the client's log messages. The default is [slog.Default].
 	Logger *slog.Logger
 
-	// StrictResults returns [ErrUnencodable] to the first caller if its result cannot be read back as
-	// the same value. The record is then completed without a result. By default that caller succeeds,
-	// with a warning and an [EventUnreplayable] if duplicates cannot get the result. With a codec
-	// other than [JSON], the only check is that decoding succeeds.
+	// StrictResults makes [Once], [OnceMany] and [OnceTogether] report [ErrUnencodable] if a result
+	// encodes but does not decode to the same value. The record is then completed without a result.
+	// By default the call succeeds, with a warning and an [EventUnreplayable] if duplicates cannot
+	// get the result. With a codec other than [JSON], the only check is that decoding succeeds.
 	StrictResults bool
 
 	// CloseTimeout is how long [Client.Shutdown] waits in total for running [Client.Lock]

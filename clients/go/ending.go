@@ -16,8 +16,8 @@ const (
 	// Abandon ends the lease immediately but keeps the record. The next holder sees
 	// [Lease.MayHaveRun]. In a manual scope the record waits for an operator.
 	Abandon Ending = "abandon"
-	// Keep stops the heartbeats and lets the lease expire. The next holder then sees
-	// [Lease.MayHaveRun]. In a manual scope the record waits for an operator.
+	// Keep stops the heartbeats and lets the lease expire. Until the record's TTL ends, the next
+	// holder sees [Lease.MayHaveRun]. In a manual scope the record waits for an operator.
 	Keep Ending = "keep"
 )
 
@@ -33,8 +33,8 @@ var (
 )
 
 // Unsure wraps the error of an action whose side effect may have happened, such as a payment
-// timeout. The lease is then left to expire instead of being released, and the next holder sees
-// [Lease.MayHaveRun]. Unsure(nil) is nil.
+// timeout. The lease is then left to expire instead of being released, as with [Keep]. Unsure(nil)
+// is nil.
 func Unsure(err error) error {
 	if err == nil {
 		return nil

@@ -12,7 +12,8 @@ import (
 	"tenure/internal/wire"
 )
 
-// The kinds of errors, for [errors.Is].
+// The kinds of errors, for [errors.Is]. Test for [ErrNotRecorded] first, and then for [ErrUnknown],
+// because they wrap other kinds.
 var (
 	// ErrInProgress means that another caller holds the record, or has locked its SQL receipt.
 	// [InProgressError] has the details.
@@ -31,12 +32,12 @@ var (
 	// ErrUnknown means that a command may have committed, or may still commit. [UnknownError] has
 	// the details.
 	ErrUnknown = errors.New("tenure: the outcome is unknown")
-	// ErrNotRecorded means that the action ran, but its result is not stored, or not yet.
+	// ErrNotRecorded means that the action ran, but its result is not confirmed as stored.
 	// [NotRecordedError] has the cause.
 	ErrNotRecorded = errors.New("tenure: the action ran, its result is not recorded")
 
-	// ErrUnavailable means that no node accepted the request before the deadline. Nothing has
-	// changed, and the call can be retried.
+	// ErrUnavailable means that no node accepted the request before the deadline. That request
+	// changed nothing. If the error also matches [ErrNotRecorded], the action has run.
 	ErrUnavailable = errors.New("tenure: no node took the request in time")
 	// ErrClosed means that the client was closed, and refuses new acquires.
 	ErrClosed = errors.New("tenure: the client is closed")
@@ -44,15 +45,14 @@ var (
 	// [Config.StrictResults], cannot read it back. The client then completes the record without a
 	// result, so that duplicates get [ErrNotKept].
 	ErrUnencodable = errors.New("it cannot be serialized")
-	// ErrNotKept means that the action ran in an earlier call, but its result was not stored
-	// because it was too large or could not be encoded.
+	// ErrNotKept means that the action ran in an earlier call, but its result was not stored, for
+	// example because it was too large or could not be encoded.
 	ErrNotKept = errors.New("tenure: the action ran before: its result was not kept")
 	// ErrUnreadable means that the action ran in an earlier call, but its stored result cannot be
 	// decoded into the caller's type.
 	ErrUnreadable = errors.New("tenure: the action ran before: the codec cannot decode the stored payload")
 	// ErrReceipt means that a [Transaction] cannot write or use its receipt (the row that records a
-	// committed transaction): the table is missing, the result cannot be stored, or the receipt is
-	// unfinished.
+	// committed transaction), for example because the table is missing.
 	ErrReceipt = errors.New("tenure: receipt error")
 
 	// ErrInvalidArgument is the [RefusedError] for a value that is not valid.
@@ -71,7 +71,7 @@ type code string
 func (c code) Error() string { return "tenure: " + string(c) }
 
 // A RefusedError means that a request was refused for a reason that has no error type of its own.
-// Nothing has changed.
+// The request changed nothing, unless an [UnknownError] wraps this error.
 type RefusedError struct {
 	// Code is the error code of the HTTP API, such as "invalid_argument" or "quota_exceeded".
 	Code   string
@@ -83,8 +83,7 @@ type RefusedError struct {
 	// Position is the index of the affected record, in a call for several records such as
 	// [Client.AcquireAll].
 	Position int
-	// RetryAfter is how long to wait before a retry, for example after a rate limit. It is 0 if the
-	// node gave no time.
+	// RetryAfter is how long to wait before a retry, or 0 if the response body gave no time.
 	RetryAfter time.Duration
 }
 
@@ -112,7 +111,8 @@ type InProgressError struct {
 	// RetryAfter is the time left on the current holder's lease, which heartbeats may extend. It is
 	// 1 s if another transaction has locked the receipt.
 	RetryAfter time.Duration
-	// Expired means that the lease has ended in a manual scope. No retry helps until an operator acts.
+	// Expired means that the lease has ended in a manual scope. No caller can take it over until an
+	// operator acts.
 	Expired bool
 	// FingerprintDiffers means that this call and the current holder both have fingerprints (request
 	// hashes), and these differ.
@@ -177,14 +177,14 @@ func (e *FingerprintMismatchError) Is(target error) bool { return target == ErrF
 // it does. The action must stop.
 type LeaseLostError struct {
 	// Reason says why the lease is lost. The cluster reports "absent" (the record was deleted),
-	// "stolen" (another caller took over) or "completed". A [Lease] also reports "expired" if no
-	// heartbeat succeeded in time, "max_hold" after [WithMaxHold], and "completed", "released" or
-	// "abandoned" once the holder itself has ended the lease. "kept" means that the client has stopped
-	// the heartbeats and lets the lease expire: after the ending [Keep], or after it has given up
-	// storing a result.
+	// "stolen" (the lease was taken over or ended) or "completed". A [Lease] also reports "expired"
+	// if no heartbeat succeeded in time, "max_hold" after [WithMaxHold], and "completed",
+	// "released" or "abandoned" once the holder itself has ended the lease. "kept" means that the
+	// client has stopped the heartbeats and lets the lease expire: after the ending [Keep], or
+	// after it has given up storing a result.
 	Reason string
-	// CurrentToken is the fencing token of the holder that took over or completed the record, or 0
-	// if it is unknown.
+	// CurrentToken is the record's fencing token, which may be the caller's own, or 0 if it is
+	// unknown.
 	CurrentToken uint64
 	// Position is the index of the affected record, in a call for several records such as
 	// [Client.CompleteAll].
@@ -239,14 +239,15 @@ func (e *UnknownError) Is(target error) bool { return target == ErrUnknown }
 
 func (e *UnknownError) Unwrap() error { return e.Err }
 
-// A NotRecordedError means that the action has returned, but its result is not stored, or not yet.
+// A NotRecordedError means that the action has returned, but its result is not confirmed as stored.
 // [Once] returns the action's value together with this error. What happens next depends on Err:
 //
 //   - [ErrLeaseLost]: the client does not retry. Another holder may run the action again.
-//   - [ErrUnencodable]: the record is complete, and duplicates get [ErrNotKept].
+//   - [ErrUnencodable]: the client stores a marker instead, so that duplicates get [ErrNotKept].
 //   - [ErrTooLarge]: duplicates get [ErrNotKept], unless Lease.Complete stores a smaller result
 //     before the lease is closed. Once closes it after one more lease duration, or when the client
 //     is closed.
+//   - [ErrInvalidArgument]: the client does not retry this result.
 //   - Any other: the client keeps the lease alive and retries for [Config.RecordWithin].
 type NotRecordedError struct {
 	Lease *Lease

@@ -15,7 +15,8 @@ import (
 	"unicode/utf8"
 )
 
-// JSON is the default [Codec]. It is encoding/json, with these guards against silent data loss:
+// JSON is the default [Codec]. It is encoding/json, with guards against silent data loss,
+// including:
 //
 //   - It does not encode a text that is not UTF-8, or an unexported field that is set, unless that
 //     has the tag `json:"-"`, or is a mutex or the internal state of a protobuf message.
@@ -23,7 +24,7 @@ import (
 //     top-level object into a struct that has none of its fields.
 //   - A number in an interface value comes back as a [json.Number].
 //
-// struct{} stands for no result, as nil does. It is stored as null, and reads any result.
+// struct{} stands for no result, as nil does. It is stored as null, and reads any kept result.
 var JSON Codec = jsonCodec{}
 
 const jsonType = "application/json"

@@ -56,7 +56,7 @@ type Lease struct {
 // call has completed the record, the error is an [AlreadyCompleteError]. If another caller holds
 // the lease, it is an [InProgressError].
 //
-// The caller must end the lease, usually by deferring [Lease.Close], or it is held until the
+// The caller must end the lease, usually by deferring [Lease.Close], or it can stay held until the
 // process exits. Cancelling ctx cancels [Lease.Context] but does not end the lease, because the
 // work may still be running.
 func (c *Client) Lease(ctx context.Context, scope, key string, opts ...Option) (*Lease, error) {
@@ -68,7 +68,7 @@ func (c *Client) Lease(ctx context.Context, scope, key string, opts ...Option) (
 }
 
 // LeaseAll atomically acquires up to 16 records, either all of them or none, and keeps their lease
-// alive with heartbeats. It never waits for another holder. The caller must end the lease, which
+// alive with heartbeats. A positive [WithWait] is an error. The caller must end the lease, which
 // applies to all its records.
 func (c *Client) LeaseAll(ctx context.Context, names []Name, opts ...Option) (*Lease, error) {
 	o, err := c.options(opts)
@@ -88,7 +88,8 @@ func withHoldLimit(lease *Lease, err error) (*Lease, error) {
 // Hold acquires a lease, and keeps it alive with heartbeats while f runs. If f returns nil without
 // calling [Lease.Complete], the record is deleted, so the next caller runs again, except after
 // [Lease.Keep], a receipt or a lost lease. [Lease.End] lists these rules, and those for an error of
-// f, which Hold returns. A lost lease is only logged: use [Client.Lock] to get an error for it.
+// f, which Hold returns. If f returns nil after the lease was lost, so does Hold, unlike
+// [Client.Lock].
 func (c *Client) Hold(ctx context.Context, scope, key string, f func(context.Context, *Lease) error, opts ...Option) error {
 	lease, err := c.Lease(ctx, scope, key, opts...)
 	if err != nil {
@@ -184,8 +185,8 @@ func (l *Lease) Grant() Grant { return *l.grant }
 func (l *Lease) MayHaveRun() bool { return l.grant.MayHaveRun() }
 
 // Context returns a child of the context that acquired the lease. It is cancelled when the lease is
-// lost or ends, and before the lease can expire on the cluster. Its [context.Cause] is then a
-// [LeaseLostError]. An erase or an operator's action is noticed only at the next heartbeat.
+// lost, ends or is about to expire. Its [context.Cause] is then a [LeaseLostError]. An erase or an
+// operator's action is noticed only at the next heartbeat.
 func (l *Lease) Context() context.Context { return l.ctx }
 
 // Err returns a [LeaseLostError] if the lease is known to be lost, may have expired, or was ended
@@ -200,9 +201,8 @@ func (l *Lease) Err() error {
 	return nil
 }
 
-// Keep marks the action's outcome as unknown. If the lease then ends without a result, it is not released
-// but expires, and the next holder sees MayHaveRun. An explicit [Lease.Release] still deletes the
-// record.
+// Keep marks the action's outcome as unknown. If the lease then ends without a result, it is not
+// released but expires: see [Keep]. An explicit [Lease.Release] still deletes the record.
 func (l *Lease) Keep() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -264,7 +264,7 @@ func (l *Lease) Close() error {
 // whether the lease is released ([Release]), abandoned ([Abandon]) or left to expire ([Keep]). The
 // first matching row applies:
 //
-//	[ErrUnsure], Keep was called, or the lease is lost     Keep
+//	[ErrUnsure], Keep was called, or heartbeats failed     Keep
 //	any, after the time of [WithMaxHold]                   Abandon; Keep for an error with WithOnError(Keep)
 //	nil                                                    Release
 //	[ErrNotBegun]                                          Release; Abandon if MayHaveRun

@@ -39,10 +39,11 @@ func (l *Lock) Err() error { return l.lease.Err() }
 // still be running then.
 func (l *Lock) Keep() { l.lease.Keep() }
 
-// Lock runs f while it holds a distributed lock. It waits its turn in FIFO order until ctx ends, or
-// for the time of [WithWait], after which the error matches [ErrInProgress]. WithWait(0) does not wait.
-// It also takes [WithLimit], [WithLease], [WithHolder] and [WithMaxHold]. It is not reentrant.
-// The wait continues through an outage, with a warning after [Config.Timeout].
+// Lock runs f while it holds a distributed lock. It waits its turn, normally in FIFO order, until
+// ctx ends or for the time of [WithWait]. If the lock is still held after that time, the error
+// matches [ErrInProgress]. WithWait(0) does not wait. It also takes [WithLimit], [WithLease],
+// [WithHolder] and [WithMaxHold]. It is not reentrant. The wait continues through an outage, with a
+// warning after [Config.Timeout].
 //
 // The lock is released when f returns or panics. In a manual scope, an error or a panic leaves it for
 // an operator. After [Unsure] or [Lock.Keep], its lease expires instead.
@@ -91,13 +92,12 @@ type Holder struct {
 	Name string
 }
 
-// Holders watches a lock: it yields the current holder, or nil if the lock is free, and then each
-// change. It may skip a short-lived holder, and on a semaphore it watches only slot 0. It needs
-// cluster version 8.
+// Holders watches a lock: it yields the current holder, or nil if there is no unexpired lease, and
+// then each change. It may skip a short-lived holder, and on a semaphore it watches only slot 0. It
+// needs cluster version 8.
 //
-// The sequence ends with an error when ctx ends, when the client is closed, or at most 10 s plus
-// [Config.Timeout] after the cluster becomes unreachable. So its last value never silently goes
-// stale.
+// The sequence ends with an error when ctx ends, when the client is closed, or within about 10 s
+// plus [Config.Timeout] after the cluster becomes unreachable.
 func (c *Client) Holders(ctx context.Context, scope, key string, opts ...Option) iter.Seq2[*Holder, error] {
 	return func(yield func(*Holder, error) bool) {
 		o, err := c.options(opts)

@@ -62,8 +62,9 @@ func (all Outcomes[T]) Committable() int {
 // sequentially, in order. Duplicates get their stored result. It always returns one outcome per
 // item, and the error of the first item that is not done.
 //
-// A failure does not stop the later items: if order matters, cancel ctx in the action that fails.
-// An item fails without running if its lease is lost, or ctx has ended, before its turn.
+// Later items still run after an item fails or is held by another caller. To stop them after an
+// action fails, cancel ctx in that action. An item fails without running if its lease is lost, or
+// ctx has ended, before its turn.
 //
 // The actions run on the caller's goroutine, and with [WithConcurrency] also on others. A panic in
 // any action stops the call, and is propagated to the caller.
@@ -145,11 +146,11 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 	return m.conclude()
 }
 
-// OnceTogether calls one action, such as a bulk insert, with all the items whose keys have not
-// completed yet. The action returns one result per item, in order, or nil to store the zero value
-// for each. Its context is cancelled when any of the leases is lost. If the action fails, all the
-// leases are abandoned, so their next holders see MayHaveRun. After [Unsure], the leases are left
-// to expire instead. OnceTogether never waits for another holder.
+// OnceTogether calls one action, such as a bulk insert, with the items whose keys are neither
+// complete nor held by another caller. The action returns one result per item, in order, or nil to
+// store no results. Its context is cancelled when any of the leases is lost. If the action fails,
+// the leases are abandoned, so their next holders see MayHaveRun. After [Unsure] or [Lease.Keep], a
+// lease is left to expire instead. OnceTogether never waits for another holder.
 func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, []Item, []*Lease) ([]T, error), opts ...Option) (Outcomes[T], error) {
 	// Two callers that each hold a part of the items would wait for each other.
 	m := plan[T](c, scope, items, key, append(slices.Clip(opts), WithWait(0)))

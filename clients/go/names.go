@@ -14,15 +14,14 @@ type Name struct {
 	Scope, Key string
 }
 
-// A Key is any type that can be the key of a record: a string, an integer, or a UUID from any
-// package.
+// A Key is any type that can be the key of a record: a string, an integer, or a UUID as a [16]byte.
 type Key interface {
 	~string | ~[16]byte |
 		~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64
 }
 
-// KeyOf returns the text under which every client stores a key: an integer in decimal, and a UUID in
-// lower case with hyphens.
+// KeyOf returns the text under which every client stores a key: an integer in decimal, a [16]byte
+// UUID in lower case with hyphens, and a string unchanged.
 func KeyOf[K Key](key K) string {
 	if text, ok := any(key).(string); ok {
 		return text

@@ -11,13 +11,13 @@ type Result[T any] struct {
 	Value T
 	// Replayed means that the action ran before, and not in this call.
 	Replayed bool
-	// Empty means that the replayed record has no value: its action returned nil or struct{}, or an
-	// operator completed it. Value is then the zero value.
+	// Empty means that the replayed record has no result or a JSON null, for example because its
+	// action returned nil or struct{}.
 	Empty bool
 }
 
-// Once runs action unless it has already succeeded under this scope and key, and returns its result
-// or the stored result. While another caller runs it, the error matches [ErrInProgress]; see
+// Once runs action unless a result is stored under this scope and key, and returns its result or
+// the stored result. While another caller runs it, the error matches [ErrInProgress]; see
 // [WithWait].
 //
 // The action runs on the caller's goroutine. Its context is [Lease.Context], which is cancelled

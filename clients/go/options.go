@@ -46,11 +46,11 @@ func WithTTL(d time.Duration) Option { return func(o *options) { o.ttl = &d } }
 
 // WithWait lets a call wait up to d for another holder, before it fails with [ErrInProgress].
 // Except for [Client.Lock], d must be at most 24 h. By default [Once] does not wait, and
-// [Client.Lock] waits until its context ends.
+// [Client.Lock] waits until its context ends. [OnceTogether] ignores this option.
 func WithWait(d time.Duration) Option { return func(o *options) { o.wait = d } }
 
-// WithTimeout sets the time limit for each command of this call, including its retries, instead of
-// [Config.Timeout]. It limits neither an action nor the wait for another holder.
+// WithTimeout replaces [Config.Timeout], the time limit for each command, in this call. It limits
+// neither an action nor the wait for another holder.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithFingerprint sets a hash of the request, as 16 to 128 hex digits, such as a
@@ -59,8 +59,9 @@ func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout =
 func WithFingerprint(hash string) Option { return func(o *options) { o.fingerprint = &hash } }
 
 // WithAttempt sets the attempt ID. Store it before the call, and pass it again after a crash to get
-// the same lease back, unless the record was completed, deleted or taken over meanwhile. Two
-// concurrent callers must never share an ID. The default is a new random ID.
+// the same lease back, unless the record was completed, abandoned, deleted or taken over meanwhile.
+// Two concurrent callers must never share an ID. The default is a new random ID. The option is
+// refused with [Client.Lock], [OnceMany], [OnceTogether] and [WithoutResume].
 func WithAttempt(name string) Option { return func(o *options) { o.attempt = &name } }
 
 // WithoutResume promises that the caller will not resume an acquire whose outcome is unknown. The
@@ -70,7 +71,8 @@ func WithoutResume() Option { return func(o *options) { o.isUnresumable = true }
 
 // WithMaxHold limits how long an action or a lock's function may hold its lease. After d, its
 // context is cancelled and the heartbeats stop, so a holder that hangs loses its lease. A late
-// result is still recorded, unless another caller has taken over. By default there is no limit.
+// result is still recorded, unless the record was taken over or is gone. By default there is no
+// limit.
 func WithMaxHold(d time.Duration) Option { return func(o *options) { o.maxHold = d } }
 
 // WithLimit makes a [Client.Lock] a semaphore with up to n concurrent holders. The default is 1,
@@ -82,7 +84,8 @@ func WithLimit(n int) Option { return func(o *options) { o.limit = n } }
 func WithHolder(name string) Option { return func(o *options) { o.holder = name } }
 
 // WithNotAfter sets a deadline in cluster time for a low-level command, such as [Client.Complete].
-// If the command arrives after t, it is refused with the code "too_late".
+// If the cluster processes the command after t, it refuses it with the code "too_late". Reads and
+// [Client.Withdraw] ignore this option.
 func WithNotAfter(t ClusterTime) Option { return func(o *options) { o.notAfter = t } }
 
 // WithOnError sets whether the lease is released, abandoned or left to expire if the action returns
@@ -94,8 +97,8 @@ func WithOnError(ending Ending) Option { return func(o *options) { o.onError = e
 // WithCodec sets the codec that serializes this call's result, instead of [Config.Codec].
 func WithCodec(codec Codec) Option { return func(o *options) { o.codec = codec } }
 
-// WithStrictResults makes a result that duplicates could not read back an error for the first caller,
-// as [Config.StrictResults] does for all calls.
+// WithStrictResults turns on [Config.StrictResults] for one call of [Once], [OnceMany] or
+// [OnceTogether]: a result that does not decode to the same value is then an error.
 func WithStrictResults() Option { return func(o *options) { o.isStrict = true } }
 
 // WithReturnEarly lets [Once] return before its result is stored, which saves one round trip. A
@@ -103,9 +106,9 @@ func WithStrictResults() Option { return func(o *options) { o.isStrict = true } 
 // other clients briefly see the record in progress. A later failure is logged, and reported as
 // [EventNotRecorded].
 //
-// The call still waits in a manual scope, near the end of its lease, and while other results fail
-// to be stored or queue up. An enclosing Once or [Client.Lock] keeps its lease until the result is
-// stored, if you pass its callback's context to this call.
+// The call may still wait, for example in a manual scope, near the end of its lease, or while other
+// results queue up. An enclosing Once or [Client.Lock] keeps its lease until the result is stored,
+// if you pass its callback's context to this call.
 func WithReturnEarly() Option { return func(o *options) { o.returnsEarly = true } }
 
 // WithStaleRead lets any node serve [Client.Get] from its local copy, which may be out of date.

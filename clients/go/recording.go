@@ -28,8 +28,9 @@ type recording struct {
 
 // Complete stores the action's result, and ends the lease. The codec encodes the result, unless it
 // is a *[Payload]. Complete takes [WithTTL], [WithTimeout] and [WithCodec]. When it returns nil, a
-// majority of the nodes has the result on disk. If [Lease.ReceiptErr] is not nil, Complete abandons
-// the lease and returns that error. Every other error is a [NotRecordedError].
+// majority of the nodes has the completed record on disk. If [Lease.ReceiptErr] is not nil,
+// Complete ends the lease without a result, and returns that error. Every other error is a
+// [NotRecordedError].
 //
 // If ctx ends, Complete returns, and the client keeps trying to store the result in the background.
 func (l *Lease) Complete(ctx context.Context, result any, opts ...Option) error {

@@ -35,9 +35,10 @@ var withoutLease = options{wait: claimWait, timeout: defaults.Timeout, concurren
 var fingerprintForm = regexp.MustCompile(`^[0-9A-Fa-f]{16,128}$`)
 
 // Transact runs body in a SQL transaction, and commits its result in that transaction as a receipt
-// row. If the lease's record already has a receipt, Transact returns its result without running
-// body. So the writes through tx happen exactly once, for as long as the receipt exists. The body
-// must not commit or roll back tx.
+// row. If an earlier attempt left a receipt for this record and step, Transact returns its result
+// without running body. So the writes through tx happen exactly once, for as long as the receipt
+// exists. The body must not commit or roll back tx. The lease must hold a single record, and can
+// commit each step only once.
 //
 // Transact takes [WithStep], [WithIsolation], [WithCodec], and [WithWait], which limits the wait
 // for another holder's open transaction (5 s by default; MySQL, unlike MariaDB, uses the
@@ -45,8 +46,8 @@ var fingerprintForm = regexp.MustCompile(`^[0-9A-Fa-f]{16,128}$`)
 // panics, or if ctx ends.
 //
 // Transact does not complete the record. After [ErrFingerprintMismatch], [ErrInProgress] or a
-// commit whose outcome is unknown, the record cannot be completed, even if the action ignores the
-// error: see [Lease.ReceiptErr].
+// commit whose outcome is unknown, the record cannot be completed until a retry succeeds, even if
+// the action ignores the error: see [Lease.ReceiptErr].
 func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
 	var none T
 	switch {
@@ -74,8 +75,8 @@ func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body
 }
 
 // TransactWithoutLease runs body in a SQL transaction, and commits its result in that transaction
-// as a receipt row. It needs no client or cluster. If the scope and key already have a receipt,
-// even one written under a lease, it returns that result without running body. It takes
+// as a receipt row. It needs no client or cluster. If the scope and key already have a receipt for
+// this step, even one written under a lease, it returns that result without running body. It takes
 // [WithFingerprint] and the options of [Transact]. After any error, it is safe to call it again.
 func TransactWithoutLease[T, Tx any, K Key](ctx context.Context, db Adapter[Tx], scope string, key K, body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
 	var none T

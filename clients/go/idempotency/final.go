@@ -31,8 +31,8 @@ var (
 )
 
 // IsFinal reports whether a response with this status is stored and replayed by default. It is
-// false for the statuses that ask the client to retry: 307, 308, 401, 407, 408, 419, 421, 425, 429,
-// 499 and 5xx.
+// false for 1xx, and for the statuses that ask the client to retry: 307, 308, 401, 407, 408, 419,
+// 421, 425, 429, 499 and 5xx.
 func IsFinal(status int) bool {
 	return status >= 200 && status < statusClientClosed && status != 408 && status != statusPageExpired && status != 429 &&
 		!slices.Contains(notBegun, status)

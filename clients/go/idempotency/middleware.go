@@ -56,12 +56,12 @@ type Options struct {
 	// Wait is how long a duplicate waits for the first request's response before it gets 409. By
 	// default it does not wait.
 	Wait time.Duration
-	// RetryAfter is the maximum Retry-After of the middleware's 409 and 503 responses. The default
-	// is 1 s.
+	// RetryAfter is the maximum Retry-After of the middleware's 409 and 503 responses, rounded up
+	// to whole seconds. The default is 1 s.
 	RetryAfter time.Duration
 
-	// RequestLimit is the maximum size of a request body, in bytes. The body is buffered in memory,
-	// and a larger request gets 413. The default is 1 MiB.
+	// RequestLimit is the maximum body size of a deduplicated request, in bytes. The body is
+	// buffered in memory, and a larger request gets 413. The default is 1 MiB.
 	RequestLimit int
 	// ResponseLimit is the maximum size of a stored response body, in bytes. A larger response is
 	// sent but not stored. If Store accepts it, its retries get 409 response_not_kept. The default
@@ -70,15 +70,15 @@ type Options struct {
 	// RunningLimit is the maximum number of deduplicated requests in progress, including those that
 	// wait for a lease. Further requests get 503. The default is 1024.
 	RunningLimit int
-	// UnstoredHeaders are the response headers that are not stored or replayed. If nil, the default is
-	// Set-Cookie, because a replay could restore a session that has ended. Any other value, even an
-	// empty slice, replaces that default.
+	// UnstoredHeaders are not stored or replayed, in addition to per-message headers such as Date.
+	// If nil, the default is Set-Cookie, because a replay could restore a session that has ended.
+	// Any other value, even an empty slice, replaces that default.
 	UnstoredHeaders []string
 
-	// Fingerprint returns the data that identifies a request, instead of its method, path, query and
-	// body. The data is hashed, and a request whose hash differs from that of its key's stored
+	// Fingerprint returns the data that identifies a request, instead of its method, path, query
+	// and body. The data is hashed, and a request whose hash differs from that of its key's stored
 	// response gets 422. A takeover after a crash is not checked, except against a SQL receipt. A
-	// record that was stored without this option still matches an identical request.
+	// record stored without this option still matches an identical request, unless it is multipart.
 	Fingerprint func(r *http.Request, body []byte) []byte
 	// Store decides whether a handler's finished response is stored and replayed. If not, a retry
 	// can run the handler again. The response's Body is nil if it is too large, or the connection
@@ -92,24 +92,26 @@ type Options struct {
 	// Their status and Retry-After are unchanged. The default is RFC 9457 problem details.
 	Refusal func(Problem) (contentType string, body []byte)
 
-	// Logger receives the middleware's warnings and errors. The default is [slog.Default].
+	// Logger receives the middleware's warnings and errors, but not the client's. The default is
+	// [slog.Default].
 	Logger *slog.Logger
 
 	// Header is the name of the request header that carries the key. The default is
 	// Idempotency-Key.
 	Header string
 
-	// IgnoreDeadline hides the deadline of outer middleware, such as chi's Timeout, from the handler.
-	// The handler then finishes, and its response is stored. By default it sees the deadline, except
-	// behind an [http.TimeoutHandler], and a handler that gives up can run again on a retry.
+	// IgnoreDeadline hides the deadline of outer middleware, such as chi's Timeout, from the
+	// handler. By default the handler sees the deadline, except behind an [http.TimeoutHandler],
+	// and a handler that gives up can run again on a retry.
 	IgnoreDeadline bool
 	// DisconnectTimeout is how long a handler may run after its client has disconnected. Its context
 	// is then cancelled, and its response is stored only if it is a complete 2xx: a 204, or one whose
 	// body has reached its Content-Length. By default there is no limit.
 	DisconnectTimeout time.Duration
 
-	// ReturnEarly sends a response before the cluster has stored it, which saves one round trip. A
-	// crash can then repeat a request whose client saw success. See [tenure.WithReturnEarly].
+	// ReturnEarly allows sending a response before the cluster has stored it, which saves one round
+	// trip. A crash can then repeat a request whose client saw success. See
+	// [tenure.WithReturnEarly].
 	ReturnEarly bool
 
 	// AllowAnonymous lets a request whose principal (user ID) is "" go to the handler without
@@ -206,9 +208,10 @@ func (m *Middleware) Name(principal, key string) tenure.Name {
 }
 
 // Drain shuts the middleware down gracefully: new requests that it would deduplicate get 503. It
-// waits until the running handlers have ended and the responses sent under [Options.ReturnEarly]
-// are stored or given up, or until ctx ends. [http.Server.Shutdown] also waits for handlers, unless
-// they run behind an [http.TimeoutHandler] or their HTTP/2 connection is gone.
+// waits until the deduplicated handlers have ended and the responses sent under
+// [Options.ReturnEarly] are stored or given up, or until ctx ends. [http.Server.Shutdown] also
+// waits for handlers, unless they run behind an [http.TimeoutHandler] or their HTTP/2 connection is
+// gone.
 func (m *Middleware) Drain(ctx context.Context) error {
 	m.isDraining.Store(true)
 	if err := m.running.Wait(ctx); err != nil {

@@ -24,8 +24,8 @@ func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(c
 // Transaction runs body in a transaction of database/sql: with a receipt (the row that records a
 // committed transaction) if ctx belongs to a request with a lease, and otherwise an ordinary one.
 // If the receipt already exists, body does not run, and the stored result is returned. The
-// transaction commits when body returns nil, and rolls back after an error or a panic. The body may
-// also call [Tx.Commit] and [Tx.Rollback]. Name each further transaction of a request with
+// transaction commits unless body fails or panics, or the receipt cannot store its result. The body
+// may also call [Tx.Commit] and [Tx.Rollback]. Name each further transaction of a request with
 // [tenure.WithStep].
 //
 // A call on the same pool with the body's context becomes a savepoint, and ignores its options.

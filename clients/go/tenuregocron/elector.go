@@ -76,8 +76,8 @@ func (e *Elector) Lease() *tenure.Lease {
 	return nil
 }
 
-// Close gives up the leadership at once, and this elector never becomes the leader again. Call it
-// after the scheduler's Shutdown, which waits for the running jobs.
+// Close releases the leadership, and this elector never becomes the leader again. Call it after the
+// scheduler's Shutdown, which waits for the running jobs.
 func (e *Elector) Close() error {
 	e.turn <- struct{}{}
 	defer func() { <-e.turn }()

@@ -19,8 +19,8 @@ import (
 	"tenure/internal/input"
 )
 
-// ErrTaken is the normal reason to skip a run: another instance is running the job, has just run
-// it, or is the leader.
+// ErrTaken is the normal reason to skip a run: some instance is running the job or has just run it,
+// or another instance is the leader.
 var ErrTaken = errors.New("tenuregocron: another instance has the job")
 
 // An Option changes a [Locker] or an [Elector].
@@ -101,7 +101,8 @@ type Locker struct {
 // start, so for such a job make gap nearly the whole period.
 //
 // After a late run, the next tick can fall into the gap, and is then skipped. [WithPeriod] prevents
-// that by ending each gap with its period at the latest.
+// that by ending each gap with its period at the latest, so runs can then start less than gap
+// apart.
 func NewLocker(client *tenure.Client, scope string, gap time.Duration, opts ...Option) (*Locker, error) {
 	o := newOptions(opts)
 	// Else a wrong setting would show only at the first run, which may be in a month.

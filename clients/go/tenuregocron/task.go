@@ -10,8 +10,9 @@ import (
 // Task returns a task that reports the result of run to the locker, which gocron does not do. job must
 // be the name in [gocron.WithName].
 //
-// If run returns nil, the run is recorded, even during a shutdown. After an error, such as ctx.Err()
-// when StopJobs or Update has cancelled the job, or after a panic, the next run has MayHaveRun.
+// If run returns nil, the run counts as finished, even during a shutdown, unless it called
+// [Locker.Interrupted]. After an error, such as ctx.Err() when StopJobs or Update has cancelled the
+// job, or after a panic, the next run has MayHaveRun.
 func (l *Locker) Task(job string, run func(ctx context.Context) error) gocron.Task {
 	return gocron.NewTask(func(ctx context.Context) error {
 		lease := l.Lease(job)

@@ -13,9 +13,10 @@ import (
 	"tenure"
 )
 
-// CheckAdapter tests that an adapter keeps the contract of [tenure.Adapter]. It starts a cluster, as
-// [Start] does. The database must have the table tenure_receipts, and allow two connections. The test
-// writes only to that table, in a scope of its own, and deletes its rows afterwards.
+// CheckAdapter tests that an adapter keeps the contract of [tenure.Adapter]. It starts a cluster,
+// as [Start] does. The database must have the table tenure_receipts, and allow two connections. The
+// test writes to that table in a scope of its own, and deletes its rows afterwards. On PostgreSQL
+// it also creates a temporary table.
 func CheckAdapter[Tx any](t *testing.T, db tenure.Adapter[Tx], opts ...Option) {
 	c := contract[Tx]{db: db, client: Start(t, opts...).Client(), scope: "contract-" + tenure.NewAttempt()}
 	t.Cleanup(func() { c.alone(t, "DELETE FROM tenure_receipts WHERE scope = ?", c.scope) })

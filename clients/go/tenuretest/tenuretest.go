@@ -119,17 +119,17 @@ func (c *Cluster) ClientWith(config tenure.Config) *tenure.Client {
 	return client
 }
 
-// Advance moves the cluster's clock forward by d. Leases and records expire accordingly. Requests
-// that were waiting for that time have their responses before Advance returns. The clients' clocks
-// do not move.
+// Advance moves the cluster's clock forward by d. Leases and records expire accordingly. The
+// cluster responds to requests that waited for that time before Advance returns, but their calls
+// may return later. The clients' clocks do not move.
 func (c *Cluster) Advance(d time.Duration) {
 	c.t.Helper()
 	c.call("POST", "test/clock", object{"advance_ms": d.Milliseconds()}, nil)
 }
 
 // SetManual gives a scope the manual takeover policy, under which an operator must resolve an
-// expired lease. A trailing * matches every scope with that prefix, such as "shop.*" for a
-// middleware.
+// expired lease. Existing leases are not affected. A trailing * matches every scope with that
+// prefix, such as "shop.*" for a middleware.
 func (c *Cluster) SetManual(scope string) {
 	c.t.Helper()
 	policy := object{"steal": "manual", "scope": scope}
@@ -184,8 +184,8 @@ type On struct {
 	Times int `json:"-"`
 }
 
-// Inject injects a fault into the requests that match on. The returned function reports how many
-// requests the fault has affected so far.
+// Inject injects a fault into the requests that match on. The returned function reports how often
+// it has fired. If several faults match a request, all count it, but only the first applies.
 func (c *Cluster) Inject(fault Fault, on On) (fired func() int) {
 	c.t.Helper()
 	var added struct{ ID int }
