@@ -98,8 +98,8 @@ export interface InProgress {
   /** Whether both requests have fingerprints (request hashes), and these differ. */
   readonly fingerprintDiffers: boolean;
   /**
-   * Set only if the lease has expired in a manual scope. Retries then fail until an operator
-   * resolves the record.
+   * Set only if the lease has expired in a manual scope. No other caller can take over until an
+   * operator resolves the record.
    */
   readonly expired?: true;
   readonly at: At;

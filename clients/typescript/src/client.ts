@@ -64,9 +64,9 @@ export class Client implements AsyncDisposable {
    *
    * If `fn` throws, nothing is stored, the error is rethrown, and by default the next call runs
    * `fn` again: see {@link Lease.end}. If the process dies or loses its lease, a later call takes
-   * over, and sees `mayHaveRun`. In a manual scope, both cases wait for an operator. If the cluster
-   * does not confirm the value in time, this call throws {@link NotRecorded} with the value, and
-   * the client keeps retrying in the background.
+   * over, and sees `mayHaveRun`. In a manual scope, both cases wait for an operator by default. If
+   * the cluster does not confirm the value in time, this call throws {@link NotRecorded} with the
+   * value, and the client keeps retrying for `recordWithinMs`.
    *
    * `signal` cancels the call only until `fn` starts. It does not stop `fn`, or the storing of its
    * value.
@@ -147,8 +147,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Runs `fn` for each item whose key has not completed yet, such as the messages of a poll. If
-   * `fn` throws or the process dies, a later call runs that item again, unless the scope's takeover
+   * Runs `fn` for each item, such as a message, whose key is neither complete nor held. If `fn`
+   * throws or the process dies, a later call runs that item again, unless the scope's takeover
    * policy is manual. `key` returns the key of an item. A duplicate gets the stored result.
    *
    * By default `fn` runs for the new items sequentially, in order. An error fails only its own
@@ -166,10 +166,10 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Calls `fn` once with all the items whose keys have not completed yet, such as for a bulk
-   * insert. `fn` returns one result per item, in order, or nothing. If it throws, all its leases
-   * are abandoned, so their next holders see `mayHaveRun`. After an `Unsure`, the leases are left
-   * to expire instead. The error is reported in the items' outcomes, and is not rethrown.
+   * Calls `fn` once with the items whose keys it could acquire, if any, such as for a bulk insert.
+   * `fn` returns one result per item, in order, or nothing. If it throws, its leases are abandoned
+   * or left to expire, so their next holders see `mayHaveRun`. The error is reported in the items'
+   * outcomes, and is not rethrown.
    */
   async onceTogether<Item, T = undefined>(
     scope: string,
@@ -208,8 +208,8 @@ export class Client implements AsyncDisposable {
    * Acquires a lease, and keeps it alive with heartbeats while `fn` runs. If `fn` returns without
    * calling `lease.complete`, the record is deleted, so the next caller runs again. After
    * `lease.keep()`, a receipt or a lost lease, the record remains and the next holder sees
-   * `mayHaveRun`. If `fn` throws, the lease ends as {@link Lease.end} describes. A lost lease is
-   * only logged: for mutual exclusion, use {@link lock}.
+   * `mayHaveRun`. If `fn` throws, the lease ends as {@link Lease.end} describes. A lost lease does
+   * not by itself fail the call: for mutual exclusion, use {@link lock}.
    */
   async withLease<T>(
     scope: string,
@@ -224,8 +224,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Runs `fn` while holding a distributed lock, and returns its value. Callers wait in FIFO order.
-   * With `limit`, it is a semaphore. It is not reentrant.
+   * Runs `fn` while holding a distributed lock, and returns its value. Waiters are normally served
+   * in FIFO order. With `limit`, it is a semaphore. It is not reentrant.
    *
    * The lock is freed when `fn` returns or throws, except that in a manual scope an error leaves it
    * for an operator. After `lock.keep()` or an `Unsure`, it is left to expire. If the lock is lost
@@ -248,7 +248,7 @@ export class Client implements AsyncDisposable {
   /**
    * Watches a lock: yields its current holder, or null if it is free, and then each change. It may
    * skip a short-lived holder, and on a semaphore it watches only slot 0. It throws if the cluster
-   * is unreachable, so that the last value never silently goes stale.
+   * stays unreachable, which can take 10 s plus `timeoutMs` to detect.
    */
   holders(scope: string, key: Key, options: CallOptions = {}): AsyncGenerator<Holder | null> {
     return this.#locks.holders(scope, key, options);
@@ -277,8 +277,9 @@ export class Client implements AsyncDisposable {
 
   /**
    * Stores an action's result, and ends the lease that `token` holds. A null `payload` completes
-   * the record without a result. When this resolves, a majority of the nodes has the result on
-   * disk. Throws {@link LeaseLost} if `token` no longer holds the record.
+   * the record without a result. When this resolves, a majority of the nodes has the record on
+   * disk. A result over the scope's `--max-result-size` is dropped with a warning. Throws
+   * {@link LeaseLost} if `token` no longer holds the record.
    */
   async complete(
     scope: string,
@@ -392,8 +393,8 @@ export class Client implements AsyncDisposable {
   /**
    * Waits until pending results are stored, or the client has stopped retrying them. Call it before
    * the process exits. With `timeoutMs`, results that are still pending after that time are
-   * dropped. It also cancels {@link holders} and waiting {@link lock} calls, including later ones,
-   * and waits up to the client's `closeTimeoutMs` for cancelled acquires to be withdrawn.
+   * dropped. It does not wait for running `once` actions. It cancels {@link holders} and waiting
+   * {@link lock} calls, including later ones: see the client's `closeTimeoutMs`.
    */
   async close(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<void> {
     const { closeTimeoutMs, log, recordings } = this.#cluster;

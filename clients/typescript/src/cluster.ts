@@ -39,7 +39,7 @@ const TURNS_PART = 4;
  * `scope`:
  *
  * - "ran": an action has run, and its record is complete, with or without a stored result.
- * - "replayed": a duplicate did not run its action, even if the stored result is unavailable.
+ * - "replayed": `once`, `onceMany` or `onceTogether` found the record complete.
  * - "took_over": a caller took over from a holder whose lease had expired or was abandoned.
  * - "lost": a holder has lost its lease before it stored a result. This is reported when its
  *   lease ends.
@@ -56,9 +56,9 @@ export interface Event {
 /** The options of a single call. */
 export interface CallOptions {
   /**
-   * The time limit for each command of the call, including its retries. It limits neither an action
-   * nor the wait for another holder. The default is the client's `timeoutMs`, which is 10 s by
-   * default.
+   * The time limit for each command of the call, including its retries. It excludes the action, the
+   * wait for another holder, and queueing in the client during a burst. The default is the client's
+   * `timeoutMs`, which is 10 s by default.
    */
   readonly timeoutMs?: number | undefined;
   /**

@@ -12,8 +12,8 @@ import type { Body } from "./reading.js";
 import { randomUuid } from "./uuid.js";
 
 /**
- * The key of a record. An integer is converted to its decimal string, so `7` and `"7"` are the same
- * key.
+ * The key of a record. A safe integer or a bigint is converted to its decimal string, so `7` and
+ * `"7"` are the same key.
  */
 export type Key = string | number | bigint;
 

@@ -11,7 +11,7 @@ const NEVER_MS = Number.MAX_SAFE_INTEGER;
  * - "release" deletes the record, so the next caller runs the action as a first attempt.
  * - "abandon" ends the lease at once. The next holder sees `mayHaveRun`; in a manual scope the
  *   record waits for an operator.
- * - "keep" stops the heartbeats and lets the lease expire. The effect is then that of "abandon".
+ * - "keep" stops the heartbeats and lets the lease expire. A takeover then sees `mayHaveRun`.
  */
 export type Ending = "release" | "abandon" | "keep";
 

@@ -110,7 +110,7 @@ export class FingerprintMismatch extends TenureError {
   }
 }
 
-/** The command arrived after its deadline, `notAfterMs`, and changed nothing. */
+/** The command was processed after its deadline, `notAfterMs`, and changed nothing. */
 export class TooLate extends TenureError {
   override readonly name = "TooLate";
 }
@@ -118,11 +118,11 @@ export class TooLate extends TenureError {
 /**
  * The caller no longer holds the lease, or cannot be sure that it does, and must stop its action.
  *
- * From the cluster, `reason` is "absent" (the record was deleted), "stolen" (another caller took
- * over) or "completed". A {@link Lease} also reports "expired" if no heartbeat succeeded in time,
- * "max_hold" after `maxHoldMs`, and "completed", "released" or "abandoned" once the holder itself
- * ends the lease. `currentToken` is the token that took over or completed the record, or null if
- * none is known.
+ * From the cluster, `reason` is "absent" (the record was deleted), "stolen" (taken over or
+ * abandoned) or "completed". A {@link Lease} also reports "expired" if no heartbeat succeeded in
+ * time, "max_hold" after `maxHoldMs`, and "completed", "released" or "abandoned" once the holder
+ * itself ends the lease. `currentToken` is the token that took over or completed the record, or
+ * null if none is known.
  */
 export class LeaseLost extends TenureError {
   override readonly name = "LeaseLost";
@@ -177,7 +177,8 @@ export class OutcomeUnknown extends TenureError {
  * Another attempt still holds the record after the wait. The action did not run here. A receipt
  * transaction also throws this error if another open transaction has locked its receipt.
  *
- * `expired` says that its lease has ended in a manual scope. No retry helps until an operator acts.
+ * `expired` says that its lease has ended in a manual scope. Nobody takes over until an operator
+ * acts.
  */
 export class AlreadyInProgress extends TenureError {
   override readonly name = "AlreadyInProgress";
@@ -210,8 +211,8 @@ export class AlreadyComplete extends TenureError {
 }
 
 /**
- * `lease.transaction` cannot write or use its receipt: the table is missing, the result cannot be
- * stored, or the receipt is unfinished.
+ * A transaction cannot write or use its receipt, for example because the table is missing, the
+ * result cannot be stored, or a query was not awaited.
  */
 export class ReceiptError extends TenureError {
   override readonly name = "ReceiptError";

@@ -28,8 +28,8 @@ export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 export interface ExpressIdempotency<R> {
   (request: R, response: ServerResponse, next: (error?: unknown) => void): void;
   /**
-   * Shuts down gracefully: new requests with a key get 503. Resolves when the running handlers have
-   * ended and tried to store their responses.
+   * Shuts down gracefully: new requests that would be deduplicated get 503. Resolves when those in
+   * progress have ended and tried to store their responses.
    */
   drain(): Promise<void>;
   /**

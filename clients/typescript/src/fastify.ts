@@ -44,8 +44,8 @@ export interface FastifyReply {
 export interface FastifyIdempotency<R> {
   (request: R, reply: FastifyReply, payload: unknown, next: (error?: Error) => void): void;
   /**
-   * Shuts down gracefully: new requests with a key get 503. Resolves when the running handlers have
-   * ended and tried to store their responses.
+   * Shuts down gracefully: new requests that would be deduplicated get 503. Resolves when those in
+   * progress have ended and tried to store their responses.
    */
   drain(): Promise<void>;
   /**

@@ -46,8 +46,8 @@ export interface FetchIdempotency<R extends Request> {
     handler: (request: Own, ...rest: Rest) => Response | Promise<Response>,
   ): (request: Own, ...rest: Rest) => Promise<Response>;
   /**
-   * Shuts down gracefully: new requests with a key get 503. Resolves when the running handlers have
-   * ended and tried to store their responses.
+   * Shuts down gracefully: new requests that would be deduplicated get 503. Resolves when those in
+   * progress have ended and tried to store their responses.
    */
   drain(): Promise<void>;
   /**

@@ -35,8 +35,8 @@ export interface HonoContext {
 export interface HonoIdempotency<C> {
   (context: C, next: () => Promise<void>): Promise<Response | undefined>;
   /**
-   * Shuts down gracefully: new requests with a key get 503. Resolves when the running handlers have
-   * ended and tried to store their responses.
+   * Shuts down gracefully: new requests that would be deduplicated get 503. Resolves when those in
+   * progress have ended and tried to store their responses.
    */
   drain(): Promise<void>;
   /**

@@ -173,8 +173,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Marks the action's side effect as possible. If the action then ends without a result, the lease
-   * is left to expire instead of being released, and the next holder sees `mayHaveRun`. A result is
-   * still stored as usual.
+   * is left to expire instead of being released, and the next holder sees `mayHaveRun`. Storing a
+   * result and calling {@link release} still work.
    */
   keep(): void {
     this.#isKept = true;
@@ -182,9 +182,9 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Runs `body` in a database transaction, and commits its result in that transaction as a
-   * *receipt* row. If the record already has a receipt, returns its result without running `body`.
-   * So the writes through `tx` happen exactly once, for as long as the receipt exists. If `body`
-   * throws, the transaction is rolled back.
+   * *receipt* row. If an earlier attempt committed this `step`, returns its result without running
+   * `body`. So the writes through `tx` happen exactly once, for as long as the receipt exists. If
+   * `body` throws, the transaction is rolled back.
    *
    * `db` is an adapter, a `pg.Pool`, or a `pg` client that is not in a transaction. `body` must not
    * commit, roll back or release `tx`. This method does not complete the record: see
@@ -202,8 +202,8 @@ export class Lease implements AsyncDisposable {
   ): Promise<T>;
   /**
    * Runs `body` in a savepoint of `tx`, the request's transaction from `transactionOf`, and writes
-   * its result there as a receipt. If the record already has a receipt, returns its result without
-   * running `body`. The writes commit when the request commits.
+   * its result there as a receipt. If an earlier attempt committed this `step`, returns its result
+   * without running `body`. The writes commit when the request commits.
    */
   transaction<T, Tx extends object>(
     tx: Tx,
@@ -226,9 +226,9 @@ export class Lease implements AsyncDisposable {
 
   /**
    * The error of a {@link transaction} that prevents the record from being completed, even if you
-   * caught it: a fingerprint mismatch, another holder's open transaction, or a commit whose outcome
-   * is unknown. {@link complete} then abandons the lease and throws this error. A successful retry
-   * of the same step clears it.
+   * caught it, such as a fingerprint mismatch, another holder's open transaction, or a commit whose
+   * outcome is unknown. {@link complete} then abandons the lease and throws this error. A
+   * successful retry of the same step clears it.
    */
   get receiptError(): Error | undefined {
     return this.#steps?.blocker;
@@ -291,8 +291,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Stores the action's result, and ends the lease. When this resolves, a majority of the nodes has
-   * the result on disk. The `lost` signal aborts first, because the action must have stopped by
-   * then.
+   * the record on disk. A result over the scope's `--max-result-size` is dropped with a warning.
+   * The `lost` signal aborts before the result is sent.
    *
    * If the cluster does not confirm the result in time, this method throws, and the client keeps
    * retrying in the background. If it throws because the payload is too large (`PayloadTooLarge`)
@@ -408,10 +408,10 @@ export class Lease implements AsyncDisposable {
    *
    * The record is deleted, so that a retry runs as a first attempt. If an earlier attempt may have
    * run, or the scope is manual, the lease is abandoned instead, and the next holder sees
-   * `mayHaveRun`. The option `onError` overrides these two rules. An abort or a timeout abandons
-   * the lease, and a lease with a receipt is never released. After an {@link Unsure}, a
-   * {@link keep} or a lost lease, the lease is left to expire. This method never throws: the client
-   * retries until the lease has expired.
+   * `mayHaveRun`. The option `onError` overrides these two rules. An abort, a `TimeoutError` or
+   * exceeding `maxHoldMs` abandons the lease, and a lease with a receipt is never released. After
+   * an {@link Unsure} or a {@link keep}, or if it is otherwise lost, the lease is left to expire.
+   * This method never throws.
    */
   end(error?: unknown): Promise<void> {
     return this.endAfter(causeOf(error, this.#grant.signal));

@@ -30,7 +30,7 @@ export interface LockOptions {
   /**
    * How long to wait for the lock before the call throws `AlreadyInProgress`. With 0, the call does
    * not wait. By default there is no limit, and the wait also continues through an outage. With a
-   * limit, an outage can throw `Unavailable` or `OutcomeUnknown`.
+   * limit, an outage can add the client's `timeoutMs`, and throw `Unavailable` or `OutcomeUnknown`.
    */
   readonly timeoutMs?: number | undefined;
   /**
@@ -38,10 +38,7 @@ export interface LockOptions {
    * semaphore. The limit is not stored, so pass the same value in every call.
    */
   readonly limit?: number | undefined;
-  /**
-   * How long the lock lasts without a heartbeat, and so how long others wait after its holder dies:
-   * 30 s by default.
-   */
+  /** How long the lock lasts without a heartbeat: 30 s by default. */
   readonly leaseMs?: number | undefined;
   /**
    * The holder's name that `client.holders` reports, such as an address. The default is the

@@ -78,7 +78,8 @@ export interface ManyOutcome<T> {
   readonly outcomes: readonly ItemOutcome<T>[];
   /**
    * The number of leading items whose records are complete. A consumer may acknowledge these items,
-   * and must have the rest redelivered.
+   * and must have the rest redelivered. Items that joined a request's transaction count before it
+   * commits.
    */
   readonly committable: number;
 }

@@ -53,8 +53,8 @@ export interface TenurePersistenceOptions {
   readonly scope?: string;
   /**
    * The lease of an invocation whose remaining time is unknown, because no Lambda context was
-   * registered. By default such a lease lasts as long as its record's TTL (at most 24 h), so after
-   * a crash no other invocation can take over until then.
+   * registered. It is not renewed while the function runs. By default it lasts as long as its
+   * record's TTL (at most 24 h), so after a crash no other invocation can take over until then.
    */
   readonly leaseMs?: number;
   /** The codec that serializes responses. The default is JSON. */

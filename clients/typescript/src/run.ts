@@ -26,14 +26,11 @@ const ENDINGS: unknown[] = [undefined, "release", "abandon", "keep"];
 
 /** The options of a call that may acquire a record. */
 export interface AcquireOptions extends CallOptions {
-  /**
-   * How long the lease lasts without a heartbeat, and so how long others wait after a crash: 30 s
-   * by default.
-   */
+  /** How long the lease lasts without a heartbeat: 30 s by default. */
   readonly leaseMs?: number | undefined;
   /**
-   * How long the record is stored: 24 h by default. The TTL starts at the acquire, and restarts at
-   * completion. A duplicate that arrives after a completed record's TTL runs the action again.
+   * How long the record is stored after completion: 24 h by default. A later duplicate runs the
+   * action again. An unfinished record expires no sooner than `ttlMs` after its acquire.
    */
   readonly ttlMs?: number | undefined;
   /**
@@ -49,8 +46,8 @@ export interface AcquireOptions extends CallOptions {
   readonly fingerprint?: string | undefined;
   /**
    * The attempt ID. Store it before the call, and pass it again after a crash to get the same lease
-   * back, unless the record was completed, deleted or taken over meanwhile. Two concurrent callers
-   * must never share an ID. The default is a new random ID.
+   * back, unless the record was completed, abandoned, deleted or taken over meanwhile. Two
+   * concurrent callers must never share an ID. The default is a new random ID.
    */
   readonly attempt?: string | undefined;
 }
@@ -60,8 +57,8 @@ export interface LeaseOptions extends AcquireOptions {
   /**
    * How the lease ends if the action throws. By default it is released, so that a retry runs as a
    * first attempt. If an earlier attempt may have run, or the scope is manual, the default is to
-   * abandon it, and the next holder sees `mayHaveRun`. This option does not apply after an abort, a
-   * timeout, an `Unsure`, `lease.keep()` or a lost lease.
+   * abandon it, and the next holder sees `mayHaveRun`. Some cases override this option, such as a
+   * receipt, an abort or an `Unsure`: see {@link Lease.end}.
    */
   readonly onError?: Ending | undefined;
 }
@@ -77,7 +74,7 @@ export interface OnceOptions<T> extends LeaseOptions {
   readonly strictResults?: boolean | undefined;
   /**
    * The maximum time that the action may hold its lease. After that, `lease.lost` aborts and
-   * heartbeats stop. A late result is still stored, unless another caller has taken over. By
+   * heartbeats stop. A late result is still stored if the record still has this lease's token. By
    * default there is no limit.
    */
   readonly maxHoldMs?: number | undefined;
@@ -86,21 +83,22 @@ export interface OnceOptions<T> extends LeaseOptions {
    * stored only after the request's transaction commits: use it if the action writes through that
    * transaction. With `false`, the result is stored immediately: use it for an external effect,
    * such as an email. If a callback has lost the request's async context, pass the value of
-   * `transactionOf` instead of `true`. By default the result is stored immediately, with one
-   * warning per client, unless the action has its own receipt.
+   * `transactionOf` instead of `true`. By default the result is stored immediately, and the client
+   * warns once. An action whose receipt is in the request's transaction joins regardless.
    */
   readonly join?: boolean | object | undefined;
   /**
-   * Called if the result exceeds the size limit (1 MiB). It returns a smaller value, which is
-   * stored for duplicates instead. The first caller still gets the original value.
+   * Called if the result exceeds 1 MiB, but not for a scope's `--max-result-size`. It returns a
+   * smaller value, which is stored for duplicates instead. The first caller still gets the original
+   * value.
    */
   readonly shrink?: ((value: T) => unknown) | undefined;
   /**
-   * Returns before the result is recorded, which saves one commit. A crash, or `process.exit` without
-   * `close`, can then repeat an action whose caller saw success, and other clients can briefly see it
-   * in progress. A later failure is logged, and counted in `earlyReturnFailures`. The call still
-   * waits in a manual scope, with `shrink`, if little of its lease is left, and while completes fail
-   * or are backed up.
+   * Returns before the result is recorded, which saves one commit. A crash, or `process.exit`
+   * without `close`, can then repeat an action whose caller saw success, and other clients can
+   * briefly see it in progress. A later failure is logged, and counted in `earlyReturnFailures`.
+   * The call may still wait, for example in a manual scope, with `shrink`, on Cloudflare Workers,
+   * or while completes fail or are backed up.
    */
   readonly returnEarly?: boolean | undefined;
 }

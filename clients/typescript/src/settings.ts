@@ -24,7 +24,7 @@ const LOCK_CONNECTIONS = 128;
 export interface ClientOptions {
   /**
    * The time limit for one command, such as an acquire, including its retries: 10 s by default. It
-   * limits neither an action nor the wait for another holder.
+   * excludes the action, the wait for another holder, and queueing in the client during a burst.
    */
   readonly timeoutMs?: number;
   /** The display name of the holder. The default is the host name and the process id. */
@@ -53,12 +53,13 @@ export interface ClientOptions {
   readonly lockConnections?: number;
   /**
    * Whether a worker thread sends heartbeats while the event loop is blocked. The default is true
-   * on Node.js, unless you set `fetch`. Other runtimes ignore this option.
+   * on Node.js, unless you set `fetch`, which the thread does not use. Other runtimes ignore this
+   * option.
    */
   readonly heartbeatThread?: boolean;
   /**
    * The ID of the only cluster that the client may use. The default is the cluster of the first
-   * node that the client reaches.
+   * node that the client reaches. The ID is not checked if the credential lacks `observe`.
    */
   readonly clusterId?: string;
   /**
@@ -75,8 +76,7 @@ export interface ClientOptions {
   readonly codec?: Codec;
   /**
    * A callback for metrics. It gets each {@link Event} of the calls that manage a lease (`once`,
-   * `onceMany`, `lease`, `lock` and the middleware, for example), such as a run, a replay or a
-   * takeover.
+   * `onceMany`, `lease`, `lock` and the middleware, for example).
    */
   readonly observer?: (event: Event) => void;
   /**
@@ -93,8 +93,8 @@ export interface ClientOptions {
   readonly log?: Log;
   /**
    * The CA certificates to trust, as PEM text or the path of a PEM file. The file is read again
-   * when it changes. The default is the environment variable TENURE_CA. Not every runtime supports
-   * this option: see the README.
+   * when it changes. The default is the environment variable TENURE_CA. A custom `fetch` does not
+   * use it, and not every runtime supports it: see the README.
    */
   readonly ca?: string;
   /**

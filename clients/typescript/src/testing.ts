@@ -174,7 +174,8 @@ export class TestCluster implements AsyncDisposable {
 
   /**
    * Sets the takeover policy of a scope, or of all scopes with a prefix. With "auto", the next
-   * caller takes over an expired lease. With "manual", an operator must resolve it.
+   * caller takes over an expired lease. With "manual", an operator must resolve it. Existing leases
+   * keep their policy.
    */
   async setPolicy(of: string | { prefix: string }, steal: "auto" | "manual"): Promise<void> {
     const scopes = typeof of === "string" ? { scope: of } : { scope_prefix: of.prefix };
@@ -183,8 +184,8 @@ export class TestCluster implements AsyncDisposable {
 
   /**
    * Moves the cluster's clock forward by `ms`, and returns the new cluster time in milliseconds.
-   * Leases and records expire accordingly. Requests that were waiting for that time have their
-   * responses when this resolves. The clients' clocks do not move.
+   * Leases and records expire accordingly. Requests that were waiting for that time have been
+   * answered by the cluster when this resolves. The clients' clocks do not move.
    */
   async advance(ms: number): Promise<number> {
     const advanced = (await this.call("POST", "clock", { advance_ms: ms })) as {

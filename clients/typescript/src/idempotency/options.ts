@@ -23,8 +23,8 @@ export interface HandlerResponse {
 export interface FallbackOptions {
   /**
    * How long a request waits for the cluster before it falls back to its receipt (the row that
-   * records a committed transaction) alone. The same limit applies to storing the response
-   * afterwards. The default is 1 s.
+   * records a committed transaction) alone. A duplicate's `waitMs` is added. The same limit applies
+   * to the wait for the response to be stored. The default is 1 s.
    */
   readonly timeoutMs?: number | undefined;
   /**
@@ -62,9 +62,9 @@ export interface IdempotencyOptions<R = unknown> {
   readonly allowAnonymous?: boolean;
   /**
    * The paths that are never deduplicated, such as `/login` or `/auth/*`. They go to the handler
-   * before the principal or the body is read. A pattern matches the whole path as the client sent
-   * it, without the query. A `*` matches any characters, including `/`. Exclude every route that
-   * issues credentials.
+   * before the principal or the body is read. A pattern matches the whole undecoded path, without
+   * the query. A `*` matches any characters, including `/`. Exclude every route that issues
+   * credentials.
    */
   readonly exclude?: readonly string[];
   /**
@@ -124,6 +124,7 @@ export interface IdempotencyOptions<R = unknown> {
   /**
    * With `receipt`: the maximum number of open request transactions on the pool. By default one
    * less than the pool's size (at least 1), and no limit if the adapter does not know that size.
+   * Further requests wait up to `queueTimeoutMs`, and then get 503.
    */
   readonly transactionLimit?: number;
   /**
@@ -162,7 +163,7 @@ export interface IdempotencyOptions<R = unknown> {
    */
   readonly waitMs?: number;
   /**
-   * Sends the response before the cluster has stored it, which saves one round trip. Without
+   * Allows sending the response before the cluster has stored it, to save one round trip. Without
    * `receipt`, a crash can then repeat a request whose client saw success. The default is false.
    */
   readonly returnEarly?: boolean;
@@ -172,14 +173,14 @@ export interface IdempotencyOptions<R = unknown> {
    */
   readonly retryAfterMs?: number;
   /**
-   * The maximum body size of a request that is deduplicated, in bytes: 1 MiB by default. The body
-   * is buffered in memory, and a larger request gets 413.
+   * The maximum request body that the middleware reads into memory, in bytes: 1 MiB by default. A
+   * larger request gets 413. A body that other middleware has already read can bypass this limit.
    */
   readonly requestLimit?: number;
   /**
    * The maximum body size of a stored response, in bytes. The default and the upper bound is 1 MiB.
-   * A larger response is sent but not stored, and its retries get 409 without running the handler.
-   * With `receipt`, a larger success is instead rolled back and replaced with 500.
+   * A larger response is sent but not stored: retries get 409 where they would get a replay. With
+   * `receipt`, a larger success is instead rolled back and replaced with 500.
    */
   readonly responseLimit?: number;
   /**

@@ -143,11 +143,11 @@ export interface Problem {
   readonly code: Code;
   readonly retryable: boolean;
   readonly outcome: "refused" | "unknown";
-  /** With the code `response_not_kept`: the HTTP status of the original response. */
+  /** With the code `response_not_kept`: the HTTP status of the original response, if known. */
   readonly response_status?: number;
   /**
-   * With the code `in_progress`: set if the lease has expired in a manual scope, so that retries
-   * fail until an operator resolves the record.
+   * With the code `in_progress`: set if the lease has expired in a manual scope, so that no retry
+   * takes over until an operator resolves the record.
    */
   readonly expired?: true;
 }

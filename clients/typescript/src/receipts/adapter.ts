@@ -47,10 +47,7 @@ export interface ReceiptAdapter<Tx = unknown> {
    * show that they send no query, such as `isCompleted`, `off` and `escape`.
    */
   guardQueries?(tx: Tx, guard: QueryGuard): Tx | undefined;
-  /**
-   * Describes the connection pool, so that the middleware's request transactions leave one
-   * connection free.
-   */
+  /** Describes the connection pool, whose size sets the middleware's default `transactionLimit`. */
   readonly poolInfo?: PoolInfo | undefined;
 }
 

@@ -11,7 +11,7 @@ import type { PgClient, PgPool } from "./pg.js";
 export interface WithTransactionOptions {
   /**
    * The isolation level of the transaction. The default is the connection's level. Inside a
-   * request's transaction, the level cannot be raised.
+   * request's transaction, a higher level is refused, or ignored with a warning.
    */
   readonly isolation?: Isolation | undefined;
 }

@@ -31,8 +31,8 @@ export interface TransactionOptions {
    */
   readonly codec?: Codec | undefined;
   /**
-   * The isolation level of the transaction. The default is the connection's level. Your callback
-   * cannot set the level itself, because the receipt's statements run first.
+   * The isolation level of the transaction. The default is the connection's level. Neither your
+   * callback nor a savepoint of a request's transaction can change the level.
    */
   readonly isolation?: Isolation | undefined;
 }
