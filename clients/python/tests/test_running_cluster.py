@@ -2,6 +2,8 @@
 
 import pytest
 
+from cluster import wait_for
+from tenure import RecordInProgress
 from tenure.testing import Cluster
 
 
@@ -22,3 +24,17 @@ def test_an_address_without_a_test_cluster_is_named() -> None:
     message = f"no `tenure dev --test` responds at {stopped.endpoints[0]}"
     with pytest.raises(RuntimeError, match=message), Cluster(running=stopped.endpoints):
         pass
+
+
+def test_leaving_it_does_not_end_the_leases_of_other_clients() -> None:
+    with Cluster() as first, first.client() as client, client.lock("jobs", "mail", lease=6):
+
+        def lease_until() -> int:
+            record = client.get("jobs", "mail")
+            assert isinstance(record, RecordInProgress)
+            return record.lease_until_ms
+
+        with Cluster(running=first.endpoints):
+            pass
+        before = lease_until()
+        wait_for(lambda: lease_until() > before, "a heartbeat")

@@ -60,8 +60,7 @@ class Cluster:
 
     To use a ``tenure dev --test`` that is already running, pass its HTTP addresses as ``running``.
     ``nodes`` and ``binary`` are then ignored. That cluster is never reset or stopped, and keeps its
-    records, clock and faults. On exit, all of its clients in this process still stop renewing
-    their leases, and drop their pending results.
+    records, clock and faults.
     """
 
     def __init__(
@@ -119,13 +118,14 @@ class Cluster:
         self.rpc_endpoints = [node["rpc"] for node in nodes]
 
     def __exit__(self, *_: object) -> None:
+        if self._running:
+            self._attached.close()
+            return
         for keeper in list(KEEPERS):
             # Otherwise the end of the process would wait for results that no node can take.
             if any(map(keeper.cluster.route.names, self.endpoints + self.rpc_endpoints)):
                 keeper.give_up()
         self._attached.close()
-        if self._running:
-            return
         self.process.terminate()
         self.process.wait()
         for stream in (self.process.stdin, self.process.stdout):
