@@ -240,8 +240,8 @@ impl Client {
         self.timeout.min(CALL_MAX)
     }
 
-    /// Returns a clone of this client with a different time limit for each call, including its
-    /// retries.
+    /// Returns a clone of this client with a different time limit for each request, including its
+    /// retries. A call's `wait` is added to the limit, and the time in an action does not count.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }

@@ -83,10 +83,11 @@ public final class Tenure implements AutoCloseable {
    *
    * <p>The key's lease is renewed while the action runs. If the action throws, the caller gets that
    * exception, nothing is stored, and by default the next call runs the action again. After {@link
-   * UnsureException} the lease must expire first, and in a manual scope an operator must resolve
-   * it: see {@link Options#onError}. The action can also run again after a crash: see {@link
-   * Lease#mayHaveRun}.
+   * UnsureException}, or a future's timeout or cancellation, the lease must expire first. In a
+   * manual scope an operator must resolve it: see {@link Options#onError}. The action can also run
+   * again after a crash: see {@link Lease#mayHaveRun}.
    *
+   * @throws LeaseLostException if the action failed because {@link Options#maxHold} interrupted it
    * @throws InProgressException if another call is still running the action after {@link
    *     Options#waitUpTo}
    * @throws NoResultException if the action has already completed, but its result is unavailable
