@@ -21,6 +21,9 @@ use crate::node::process::ThisProcess;
 use crate::node::security::check_secured;
 use crate::node::successors;
 
+/// A follower keeps five connections to its leader. Ten followers fit, whatever the limit of a port.
+const MIN_PEER_CONNECTIONS: usize = 50;
+
 /// Starts the node. If it has lost its disk, and another id was set aside for it, it starts with that.
 pub(super) async fn start(
     config: &Config,
@@ -94,12 +97,14 @@ async fn start_as(
 }
 
 fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
+    let places = Slots::within(connections(config.max_connections, descriptors));
     tenure_network::Config {
         address: member(&config.node),
         peers: config.peers.iter().map(|node| (node.id, member(node))).collect(),
         places: Slots {
             per_address: config.connections_per_address,
-            ..Slots::within(connections(config.max_connections, descriptors))
+            peers: places.peers.max(MIN_PEER_CONNECTIONS),
+            ..places
         },
         ..config.network.clone()
     }
@@ -123,5 +128,16 @@ mod tests {
             };
             assert_eq!(network(&args.resolve().unwrap(), 1024).alone_after.as_secs(), 2);
         }
+    }
+
+    #[test]
+    fn a_low_connection_limit_leaves_room_for_followers_and_takes_none_from_clients() {
+        let line = "tenure server --id 1 --http 127.0.0.1:1 --rpc 127.0.0.1:2 --data-dir d \
+            --max-connections 64";
+        let Command::Server(args) = Cli::parse_from(line.split_whitespace()).command else {
+            panic!()
+        };
+        let places = network(&args.resolve().unwrap(), 1024).places;
+        assert_eq!((places.peers, places.clients), (50, 36));
     }
 }

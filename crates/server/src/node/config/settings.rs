@@ -140,7 +140,8 @@ settings! {
         /// acquires, heartbeats, completes and new credentials
         #[arg(value_name = "MB")]
         min_free_disk_mb: Option<u64> = network().min_free_disk / MIB;
-        /// Maximum connections per port; reduced if the open file limit is low
+        /// Maximum connections per port; reduced if the open file limit is low. Other nodes can
+        /// always have 50
         #[arg(value_name = "N")]
         max_connections: Option<usize> = MAX_CONNECTIONS;
         /// Maximum client connections per IP address and port; 0 means unlimited
