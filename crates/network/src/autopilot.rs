@@ -138,14 +138,14 @@ impl Autopilot {
 
     /// How long entries wait for this leader's link.
     fn queueing(&self, backlog: &mut Backlog) -> Duration {
-        let (status, verdict) = (self.members.status(), self.board.last_verdict());
+        let status = self.members.status();
         backlog.note(status.last_index, self.log.counters().bytes.get());
         let follower = |member: &Member| {
             let is_voter = member.id != status.id && member.role != MemberRole::Learner;
             member.matched_index.zip(self.board.report_of(member.id)).filter(|_| is_voter)
         };
         let followers: Vec<_> = status.members.iter().filter_map(follower).collect();
-        backlog.delay(&followers, self.board.round, verdict.has_moved(self.board.round))
+        backlog.delay(&followers, self.board.round, self.board.has_moved_for_network())
     }
 
     fn facts(&self, commits: &mut Commits, is_overloaded: bool) -> Facts {

@@ -13,6 +13,8 @@ use crate::health::judge::ROUNDS;
 const BYTES_PER_MS: u64 = 10_000;
 /// An overload is over after this time without a backlog.
 const CALM: Duration = Duration::from_secs(60);
+/// A leader cannot serve if its entries wait for this many election timeouts.
+const BLOCKED: u32 = 2;
 const MARKS: usize = 64;
 
 #[derive(Debug, Default)]
@@ -40,7 +42,7 @@ impl Backlog {
     }
 
     /// The delay that only the leader's link explains. `followers` are the voters that answer, with
-    /// their last entries. `has_moved` says that an earlier leader has just resigned.
+    /// their last entries. `has_moved` says that an earlier leader has just resigned for its network.
     pub(super) fn delay(
         &mut self,
         followers: &[(u64, Report)],
@@ -60,7 +62,10 @@ impl Backlog {
             self.overloaded = Some(Instant::now());
             return Duration::ZERO;
         }
-        // Less than an election timeout, so that cooldown and probation always hold.
+        if delay >= round * ROUNDS * BLOCKED {
+            return delay;
+        }
+        // Less than an election timeout, so that cooldown and probation hold.
         delay.min(round * (ROUNDS - 1))
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::health::Health;
+use tenure_api::health::{Condition, Health};
 use tenure_storage::{Disk, LogStore, StateStore, Storage};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -48,6 +48,8 @@ pub(crate) struct Board {
     verdict: Mutex<(Verdict, Option<Instant>)>,
     /// The term of the last leader that has resigned for a delay, and when this node heard of it.
     resigned: Mutex<Option<(u64, Instant)>>,
+    /// Why a leader has last resigned. None if this node has not heard of a resignation.
+    last_resignation: Mutex<Option<Condition>>,
     /// The last decision of this node as the leader.
     pub(super) space: Mutex<Space>,
     /// The last index and the size of this node's snapshot.
@@ -89,6 +91,7 @@ impl Board {
             resigned_with_slow_reads: AtomicBool::default(),
             verdict: Mutex::default(),
             resigned: Mutex::default(),
+            last_resignation: Mutex::default(),
             space: Mutex::default(),
             snapshot: Mutex::default(),
             published: Notify::new(),
@@ -212,8 +215,17 @@ impl Board {
                 resigned.take_if(|(term, _)| *term < verdict.term);
                 resigned.get_or_insert((verdict.term, Instant::now()));
             }
+            if let Some(condition) = verdict.resignation(self.round) {
+                *self.last_resignation.lock() = Some(condition);
+            }
             *last = (verdict, Some(Instant::now()));
         }
+    }
+
+    /// Whether an earlier leader has resigned in the last minute, for its network or an unknown reason.
+    pub(super) fn has_moved_for_network(&self) -> bool {
+        let has_moved = self.verdict.lock().0.has_moved(self.round);
+        has_moved && self.last_resignation.lock().is_none_or(|why| why == Condition::SlowNetwork)
     }
 
     /// Whether this node takes no appends from the leader of this term.

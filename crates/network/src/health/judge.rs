@@ -160,12 +160,17 @@ impl Assessment {
 }
 
 impl Verdict {
-    /// Whether the leader has resigned in its term, for a delay.
-    pub(crate) fn has_resigned(&self, round: Duration) -> bool {
-        let delay = self.members.get(&self.leader).and_then(|leader| delay_of(leader.condition));
+    /// The condition for which the leader has resigned in its term.
+    pub(crate) fn resignation(&self, round: Duration) -> Option<Condition> {
+        let condition = self.members.get(&self.leader)?.condition;
         // A cooldown of an earlier term has lost a round in each round of this one.
         let inherited = MINUTE.saturating_sub(round.saturating_mul(self.rounds));
-        delay.is_some() && self.cooldown > inherited
+        (is_sick(condition) && self.cooldown > inherited).then_some(condition)
+    }
+
+    /// Whether the leader has resigned in its term, for a delay.
+    pub(crate) fn has_resigned(&self, round: Duration) -> bool {
+        self.resignation(round).and_then(delay_of).is_some()
     }
 
     /// Whether an earlier leader has resigned in the last minute.

@@ -157,6 +157,55 @@ async fn leadership_leaves_a_thin_link_with_quick_polls_and_stays_if_all_are_thi
 }
 
 #[tokio::test(start_paused = true)]
+async fn leadership_leaves_a_blocked_link_once_after_a_move_for_a_disk() {
+    for (was_full, are_all_thin) in [(false, false), (true, false), (false, true)] {
+        let cluster = Cluster::with(Config::default()).await;
+        if was_full {
+            cluster.disks[&1].set_free_bytes(200_000_000);
+        } else {
+            cluster.set_sync(1, ms(300));
+        }
+        within(15, "node 1 resigns", async || cluster.leader().is_some_and(|id| id != 1)).await;
+        cluster.disks[&1].set_free_bytes(100_000_000_000);
+        cluster.set_sync(1, ms(1));
+        sleep(ms(5000)).await;
+
+        let successor = cluster.leader().unwrap();
+        for id in (1..=3).filter(|id| are_all_thin || *id == successor) {
+            cluster.set_link(id, Link { is_fair: true, ..mbits(1) });
+        }
+        let load = async |seconds: u64| {
+            let caller = cluster.caller(cluster.leader().unwrap()).await;
+            caller.load(seconds, ms(1000), 400_000).await
+        };
+        load(12).await.unwrap_err();
+        assert_ne!(cluster.leader().unwrap(), successor, "{was_full}, {are_all_thin}");
+        let term = cluster.term();
+        assert_eq!(load(30).await.is_err(), are_all_thin);
+        assert_eq!(cluster.term(), term, "{was_full}, {are_all_thin}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_with_a_busy_link_stays_while_it_serves_another_tenant() {
+    let cluster = Cluster::with(Config::default()).await;
+    cluster.set_sync(1, ms(300));
+    within(15, "node 1 resigns", async || cluster.leader().is_some_and(|id| id != 1)).await;
+    cluster.set_sync(1, ms(1));
+    sleep(ms(5000)).await;
+
+    let successor = cluster.leader().unwrap();
+    cluster.set_link(successor, Link { is_fair: true, ..mbits(1) });
+    let caller = cluster.caller(successor).await;
+    tokio::spawn(caller.clone().load(300, ms(100), 12_000));
+    for _ in 0..6 {
+        sleep(ms(2000)).await;
+        caller.run(cluster::acquire("light", 30_000), 0).await.unwrap();
+    }
+    assert_eq!(cluster.leader(), Some(successor));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_disk_is_named_in_an_idle_cluster() {
     let cluster = Cluster::with(Config::default()).await;
     cluster.set_sync(2, ms(300));
