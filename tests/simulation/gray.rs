@@ -275,6 +275,9 @@ impl Run {
             let check = end.min(self.now + CHECK_EVERY);
             while self.now < check {
                 self.step();
+                if self.may_purge_unchecked() {
+                    self.checker.step(&self.machines, self.now);
+                }
             }
             self.checker.step(&self.machines, self.now);
             for new_leader in std::mem::take(&mut self.checker.new_leaders) {
@@ -282,6 +285,12 @@ impl Run {
             }
             self.poll_witness();
         }
+    }
+
+    /// Whether a snapshot could let a node purge entries that the checker has not seen.
+    fn may_purge_unchecked(&self) -> bool {
+        let limit = self.checker.committed() as u64 + self.config.snapshot_entries;
+        self.machines.values().any(|machine| machine.applied_index() >= Some(limit))
     }
 
     fn step(&mut self) {

@@ -203,6 +203,11 @@ impl Machine {
         self.running.lock().clone()
     }
 
+    /// None if the node is not running.
+    pub(crate) fn applied_index(&self) -> Option<u64> {
+        self.running.lock().as_ref().map(|running| running.state.applied().index)
+    }
+
     /// Hides the node from the checks, and drops its storage.
     pub(crate) fn hide(&self) {
         let running = self.running.lock().take();
