@@ -285,19 +285,30 @@ fn successor(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u6
     };
     let others = verdict.voters().filter(|(id, _)| *id != facts.leader);
     let better = others.filter(|(_, other)| facts.answers(&other.observed) && is_better(other));
-    // A slow log or link delays every majority that it is part of, whoever leads.
-    let helps = delay.is_none() || facts.tables_hang || verdict.is_majority(better.clone().count());
-    if !helps || !(cannot_serve || verdict.cooldown.is_zero()) {
+    if !(cannot_serve || verdict.cooldown.is_zero()) {
         return None;
     }
+    let better_count = better.clone().count();
+    // A slow log or link delays every majority that it is part of, whoever leads.
+    let helps = |id| {
+        let regained = if cannot_serve { regained_by(id, verdict, facts) } else { 0 };
+        delay.is_none() || facts.tables_hang || verdict.is_majority(better_count + regained)
+    };
     let worst = if cannot_serve { Fitness::OnProbation } else { Fitness::Unknown };
-    let fit = better.filter(|(_, other)| other.fitness() <= worst);
+    let fit = better.filter(|(id, other)| other.fitness() <= worst && helps(*id));
     let ranked = fit.filter_map(|(id, other)| {
         let risk = topology.after(Step::Transfer(id)).ok()?;
         let rank = (risk, other.fitness(), prefer::rank(&facts.placement, id));
         (risk.cut_off == 0 || cannot_serve).then_some((rank, other.observed.silence, id))
     });
     ranked.min().map(|(.., id)| id)
+}
+
+/// The number of voters that respond to `successor`, but not to the leader.
+fn regained_by(successor: u64, verdict: &Verdict, facts: &Facts) -> usize {
+    let Some(Details { reaches, .. }) = facts.details.get(&successor) else { return 0 };
+    let silent = verdict.voters().filter(|(_, voter)| voter.condition == Condition::Silent);
+    silent.filter(|(id, it)| reaches.contains(id) && !facts.answers(&it.observed)).count()
 }
 
 /// Promotes learners that ask for a vote, while there are too few voters.

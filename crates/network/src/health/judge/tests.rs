@@ -5,7 +5,7 @@ use super::*;
 
 const MIB: u64 = 1024 * 1024;
 
-/// A member from words like `learner sync=2500`.
+/// A member from words like `learner sync=2500`. A `hidden` one responds only to the followers.
 fn member(words: &str) -> Observed {
     let sync = Duration::from_millis(1);
     let mut report =
@@ -25,7 +25,7 @@ fn member(words: &str) -> Observed {
             "voters" => report.voters = Some(number),
             "learner" => member.is_voter = false,
             "old" => member.is_older_build = true,
-            "dead" => member.silence = MINUTE,
+            "dead" | "hidden" => member.silence = MINUTE,
             "lag" => member.lag = ms,
             "cut" | "records" | "needs" => {}
             _ => panic!("{word}"),
@@ -77,8 +77,10 @@ impl Cluster {
     /// Runs up to the first action, and returns it with its second.
     fn run(&mut self, seconds: u32, members: &str) -> Option<(u32, Action)> {
         self.facts.members = (1..).zip(members.split(',').map(member)).collect();
-        for (id, words) in (1..).zip(members.split(',')) {
-            let reaches = (1..=5).filter(|other| number(words, "cut") != Some(*other)).collect();
+        let all = (1..).zip(members.split(','));
+        for (id, words) in all.clone() {
+            let alive = all.clone().filter(|(_, it)| !it.contains("dead")).map(|(id, _)| id);
+            let reaches = alive.filter(|other| number(words, "cut") != Some(*other)).collect();
             let mib = |name| number(words, name).map(|mib| mib * MIB);
             self.facts.details.insert(id, Details { reaches, record_bytes: mib("records") });
             self.facts.catch_up_bytes.extend(mib("needs").map(|bytes| (id, bytes)));
@@ -112,6 +114,8 @@ fn conditions_and_actions() {
         ("sync=260, sync=240, sync=240",     "slow_disk healthy healthy",     None),
         ("sync=2500, sync=2500, ok",         "slow_disk slow_disk healthy",   None),
         ("sync=2500, dead, ok",              "slow_disk silent healthy",      None),
+        ("sync=2500, hidden, ok",            "slow_disk silent healthy",      Some(Resign(3))),
+        ("sync=300, hidden, ok",             "slow_disk silent healthy",      None),
         ("sync=2500, lag=1500, ok",          "slow_disk healthy healthy",     Some(Resign(3))),
         ("sync=2500, old, ok",               "slow_disk unknown healthy",     Some(Resign(3))),
         ("sync=2500, free=200, old",         "slow_disk disk_full unknown",   Some(Resign(3))),
