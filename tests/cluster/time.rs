@@ -99,6 +99,13 @@ async fn an_outage_of_the_whole_cluster_counts_as_no_time() {
 /// The hour stands for what a fast clock gains while its node gets no reading.
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_that_were_never_acknowledged_bring_the_leaders_time_too() {
+    // A heartbeat just before the crash also brings the time, so one round may prove nothing.
+    for _ in 0..3 {
+        fail_over_with_unacknowledged_entries().await;
+    }
+}
+
+async fn fail_over_with_unacknowledged_entries() {
     let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
     let (fast, other) = (followers[0], followers[1]);
