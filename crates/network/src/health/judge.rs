@@ -192,6 +192,12 @@ impl Facts {
         self.answers(&member.observed) && member.observed.lag < self.election
     }
 
+    /// Whether a member is slow, but could still serve as the leader.
+    fn serves_slowly(&self, member: &Assessment) -> bool {
+        let can_serve = |report| DELAYS.iter().all(|delay| (delay.of)(&report) < self.election);
+        member.is_slow() && member.observed.report.is_some_and(can_serve)
+    }
+
     /// The delay by which a member stands out from the median of the others, or is slow by any measure.
     fn symptom(&self, id: u64, report: &Report) -> Option<Condition> {
         let found = DELAYS.iter().find(|delay| {
@@ -289,16 +295,21 @@ fn successor(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u6
         return None;
     }
     let better_count = better.clone().count();
+    // These faults stop a leader, but not the majority that it is part of as a follower.
+    let can_only_follow = delay.is_none() || facts.tables_hang;
     // A slow log or link delays every majority that it is part of, whoever leads.
     let helps = |id| {
         let regained = if cannot_serve { regained_by(id, verdict, facts) } else { 0 };
-        delay.is_none() || facts.tables_hang || verdict.is_majority(better_count + regained)
+        can_only_follow || verdict.is_majority(better_count + regained)
     };
     let worst = if cannot_serve { Fitness::OnProbation } else { Fitness::Unknown };
-    let fit = better.filter(|(id, other)| other.fitness() <= worst && helps(*id));
+    let is_fit = |other: &Assessment| {
+        other.fitness() <= worst || can_only_follow && cannot_serve && facts.serves_slowly(other)
+    };
+    let fit = better.filter(|(id, other)| is_fit(other) && helps(*id));
     let ranked = fit.filter_map(|(id, other)| {
         let risk = topology.after(Step::Transfer(id)).ok()?;
-        let rank = (risk, other.fitness(), prefer::rank(&facts.placement, id));
+        let rank = (other.is_slow(), risk, other.fitness(), prefer::rank(&facts.placement, id));
         (risk.cut_off == 0 || cannot_serve).then_some((rank, other.observed.silence, id))
     });
     ranked.min().map(|(.., id)| id)

@@ -147,6 +147,25 @@ fn conditions_and_actions() {
 }
 
 #[test]
+fn a_slow_voter_is_the_last_resort_of_a_leader_that_can_only_follow() {
+    for (leader, followers, tables_hang, action) in [
+        ("free=100", "sync=300, dead", false, Some(Resign(2))),
+        ("free=100", "sync=300, ok", false, Some(Resign(3))),
+        ("free=100", "sync=2500, dead", false, None),
+        ("sync=2500", "sync=300, free=100", true, Some(Resign(2))),
+        ("sync=2500", "sync=300, sync=300", false, None),
+    ] {
+        let mut cluster = Cluster::preferring(&[]);
+        assert_eq!(cluster.run(10, &format!("ok, {followers}")), None);
+        let members = format!("{leader}, {followers}");
+        cluster.facts.tables_hang = tables_hang;
+        assert_eq!(cluster.run(10, &members).map(|(_, action)| action), action, "{members}");
+        cluster.facts.tables_hang = false;
+        assert_eq!(cluster.run(200, &members), None, "{members}");
+    }
+}
+
+#[test]
 fn rare_stalls_move_no_leader_and_frequent_ones_do() {
     let mut cluster = Cluster::preferring(&[]);
     for _ in 0..100 {
