@@ -2,7 +2,8 @@
 //!
 //! - Safety never rests on a report or a verdict. A wrong one costs time only.
 //! - Leadership leaves a sick member only for a better one. For a delay, the better ones must
-//!   be a majority: if all are equally slow, it stays.
+//!   be a majority: if all are equally slow, it stays. If the leader cannot serve, the voters that
+//!   only its successor reaches count as better.
 //! - Two automatic moves are a minute apart, unless the leader cannot serve. The leader sends
 //!   its [`Verdict`] to all members, so its successor goes on from it.
 //! - A member that was sick is on *probation* for a minute, twice as long after each further

@@ -7,10 +7,12 @@ use tenure_api::SILENT_MS;
 use tenure_api::health::Condition;
 use tenure_state_machine::placement::Placement;
 
+use self::succession::successor;
 use super::space::{self, Space};
 use super::topology::{Step, Topology};
 use super::{Assessment, Details, Fitness, Observed, Report, Verdict, prefer};
 
+mod succession;
 #[cfg(test)]
 mod tests;
 
@@ -192,12 +194,6 @@ impl Facts {
         self.answers(&member.observed) && member.observed.lag < self.election
     }
 
-    /// Whether a member is slow, but could still serve as the leader.
-    fn serves_slowly(&self, member: &Assessment) -> bool {
-        let can_serve = |report| DELAYS.iter().all(|delay| (delay.of)(&report) < self.election);
-        member.is_slow() && member.observed.report.is_some_and(can_serve)
-    }
-
     /// The delay by which a member stands out from the median of the others, or is slow by any measure.
     fn symptom(&self, id: u64, report: &Report) -> Option<Condition> {
         let found = DELAYS.iter().find(|delay| {
@@ -270,56 +266,6 @@ fn replaced_in_vain<'a>(verdict: &'a mut Verdict, facts: &Facts) -> Option<&'a m
     let others = verdict.members.iter_mut().filter(|(id, _)| had_slow_reads(id));
     let mut resigned = others.map(|(_, other)| other).filter(|other| other.strikes > 0);
     resigned.find(|it| it.condition == Condition::SlowDisk || it.fitness() == Fitness::OnProbation)
-}
-
-/// Who takes over from a sick leader.
-fn successor(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u64> {
-    let leader = verdict.members.get(&facts.leader).filter(|it| is_sick(it.condition))?;
-    let (own, delay) = (leader.observed.report?, delay_of(leader.condition));
-    let cannot_serve = delay.is_none_or(|delay| (delay.of)(&own) >= facts.election);
-    // Overload itself makes timers late, and would follow the leadership.
-    if leader.condition == Condition::CpuStarved && facts.is_overloaded && !cannot_serve {
-        return None;
-    }
-    let is_better = |other: &Assessment| match (delay, other.observed.report) {
-        (Some(Delay { of, floor, .. }), Some(theirs)) => {
-            of(&own) >= of(&theirs).saturating_mul(MUCH_WORSE).max(*floor)
-        }
-        (None, Some(_)) => true,
-        // Without a report, only a leader that cannot serve is surely worse.
-        (_, None) => cannot_serve && other.observed.is_older_build,
-    };
-    let others = verdict.voters().filter(|(id, _)| *id != facts.leader);
-    let better = others.filter(|(_, other)| facts.answers(&other.observed) && is_better(other));
-    if !(cannot_serve || verdict.cooldown.is_zero()) {
-        return None;
-    }
-    let better_count = better.clone().count();
-    // These faults stop a leader, but not the majority that it is part of as a follower.
-    let can_only_follow = delay.is_none() || facts.tables_hang;
-    // A slow log or link delays every majority that it is part of, whoever leads.
-    let helps = |id| {
-        let regained = if cannot_serve { regained_by(id, verdict, facts) } else { 0 };
-        can_only_follow || verdict.is_majority(better_count + regained)
-    };
-    let worst = if cannot_serve { Fitness::OnProbation } else { Fitness::Unknown };
-    let is_fit = |other: &Assessment| {
-        other.fitness() <= worst || can_only_follow && cannot_serve && facts.serves_slowly(other)
-    };
-    let fit = better.filter(|(id, other)| is_fit(other) && helps(*id));
-    let ranked = fit.filter_map(|(id, other)| {
-        let risk = topology.after(Step::Transfer(id)).ok()?;
-        let rank = (other.is_slow(), risk, other.fitness(), prefer::rank(&facts.placement, id));
-        (risk.cut_off == 0 || cannot_serve).then_some((rank, other.observed.silence, id))
-    });
-    ranked.min().map(|(.., id)| id)
-}
-
-/// The number of voters that respond to `successor`, but not to the leader.
-fn regained_by(successor: u64, verdict: &Verdict, facts: &Facts) -> usize {
-    let Some(Details { reaches, .. }) = facts.details.get(&successor) else { return 0 };
-    let silent = verdict.voters().filter(|(_, voter)| voter.condition == Condition::Silent);
-    silent.filter(|(id, it)| reaches.contains(id) && !facts.answers(&it.observed)).count()
 }
 
 /// Promotes learners that ask for a vote, while there are too few voters.

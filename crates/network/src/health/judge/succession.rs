@@ -1,0 +1,96 @@
+//! Whether an unhealthy leader resigns, and which voter takes over.
+
+use tenure_api::health::Condition;
+
+use super::{DELAYS, Delay, Facts, MUCH_WORSE, delay_of, is_sick};
+use crate::health::topology::{Step, Topology};
+use crate::health::{Assessment, Details, Fitness, Report, Verdict, prefer};
+
+/// The voter that takes over from an unhealthy leader, or `None` if the leader stays.
+pub(super) fn successor(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u64> {
+    let leader = UnhealthyLeader::of(verdict, facts).filter(UnhealthyLeader::may_resign)?;
+    let candidates = leader
+        .better_voters()
+        .filter(|(id, voter)| leader.accepts(voter) && leader.transfer_helps(*id));
+    let ranked = candidates.filter_map(|(id, voter)| {
+        let risk = topology.after(Step::Transfer(id)).ok()?;
+        let rank = (voter.is_slow(), risk, voter.fitness(), prefer::rank(&facts.placement, id));
+        (risk.cut_off == 0 || leader.cannot_serve()).then_some((rank, voter.observed.silence, id))
+    });
+    ranked.min().map(|(.., id)| id)
+}
+
+struct UnhealthyLeader<'a> {
+    verdict: &'a Verdict,
+    facts: &'a Facts,
+    condition: Condition,
+    report: Report,
+}
+
+impl<'a> UnhealthyLeader<'a> {
+    fn of(verdict: &'a Verdict, facts: &'a Facts) -> Option<Self> {
+        let leader = verdict.members.get(&facts.leader).filter(|it| is_sick(it.condition))?;
+        Some(Self { verdict, facts, condition: leader.condition, report: leader.observed.report? })
+    }
+
+    /// Whether the leader is full, damaged, or delayed by an election timeout.
+    fn cannot_serve(&self) -> bool {
+        delay_of(self.condition).is_none_or(|delay| (delay.of)(&self.report) >= self.facts.election)
+    }
+
+    /// Whether the fault stops a leader, but not the majority that it is part of as a follower.
+    fn can_only_follow(&self) -> bool {
+        delay_of(self.condition).is_none() || self.facts.tables_hang
+    }
+
+    fn may_resign(&self) -> bool {
+        // Overload itself makes timers late, and would follow the leadership.
+        let is_overloaded = self.condition == Condition::CpuStarved && self.facts.is_overloaded;
+        self.cannot_serve() || (self.verdict.cooldown.is_zero() && !is_overloaded)
+    }
+
+    fn better_voters(&self) -> impl Iterator<Item = (u64, &Assessment)> {
+        let others = self.verdict.voters().filter(|(id, _)| *id != self.facts.leader);
+        others.filter(|(_, voter)| self.facts.answers(&voter.observed) && self.is_worse_than(voter))
+    }
+
+    fn is_worse_than(&self, voter: &Assessment) -> bool {
+        match (delay_of(self.condition), voter.observed.report) {
+            (Some(Delay { of, floor, .. }), Some(theirs)) => {
+                of(&self.report) >= of(&theirs).saturating_mul(MUCH_WORSE).max(*floor)
+            }
+            (None, Some(_)) => true,
+            // Without a report, only a leader that cannot serve is surely worse.
+            (_, None) => self.cannot_serve() && voter.observed.is_older_build,
+        }
+    }
+
+    /// Whether a voter is healthy enough to take over.
+    fn accepts(&self, voter: &Assessment) -> bool {
+        if !self.cannot_serve() {
+            return voter.fitness() <= Fitness::Unknown;
+        }
+        voter.fitness() <= Fitness::OnProbation
+            || (self.can_only_follow() && serves_slowly(voter, self.facts))
+    }
+
+    /// A slow log or link delays every majority that it is part of, whoever leads. So the successor
+    /// needs a majority without this leader.
+    fn transfer_helps(&self, successor: u64) -> bool {
+        let regained = if self.cannot_serve() { self.regained_by(successor) } else { 0 };
+        self.can_only_follow() || self.verdict.is_majority(self.better_voters().count() + regained)
+    }
+
+    /// The number of voters that respond to `successor`, but not to the leader.
+    fn regained_by(&self, successor: u64) -> usize {
+        let Some(Details { reaches, .. }) = self.facts.details.get(&successor) else { return 0 };
+        let silent = self.verdict.voters().filter(|(_, it)| it.condition == Condition::Silent);
+        silent.filter(|(id, it)| reaches.contains(id) && !self.facts.answers(&it.observed)).count()
+    }
+}
+
+/// Whether a member is slow, but could still serve as the leader.
+fn serves_slowly(member: &Assessment, facts: &Facts) -> bool {
+    let can_serve = |report| DELAYS.iter().all(|delay| (delay.of)(&report) < facts.election);
+    member.is_slow() && member.observed.report.is_some_and(can_serve)
+}
