@@ -139,8 +139,9 @@ impl Client {
         OnceMany { many: self.client.once_many(scope, items, key), runtime: self.runtime.clone() }
     }
 
-    /// Blocks until pending results are recorded or given up. Call it before the program exits. The
-    /// client can be used afterwards. See [`Client::close`](crate::Client::close).
+    /// Blocks until pending results are recorded or given up. Call it before the program exits.
+    /// Calls that are waiting for a lock fail with [`LockError::Closed`]. The client can be used
+    /// afterwards. See [`Client::close`](crate::Client::close).
     pub fn close(&self) {
         self.runtime.block_on(self.client.close());
     }
@@ -402,8 +403,8 @@ impl LeaseRequest {
     }
 }
 
-/// The guard of a held record. It sends heartbeats, and ends the lease when it is dropped. See
-/// [`crate::Lease`].
+/// The guard of a held record. It sends heartbeats. A dropped guard ends its lease in the
+/// background, so call [`Client::close`] before the program exits. See [`crate::Lease`].
 #[derive(Debug)]
 pub struct Lease {
     lease: crate::Lease,

@@ -124,8 +124,9 @@ impl ClientBuilder {
     }
 
     /// How long the client tries to record a result, counted from the end of its action: five
-    /// minutes by default, and 24 h at most. A call's own time limit applies if it is longer.
-    /// Otherwise the recording continues in the background, and [`Client::close`] waits for it.
+    /// minutes by default, 24 h at most, and never less than the call's own time limit. After the
+    /// call has timed out, the recording continues in the background, and [`Client::close`] waits
+    /// for it.
     pub fn record_for(mut self, limit: Duration) -> Self {
         self.config.record_for = limit;
         self

@@ -137,10 +137,11 @@ impl Client {
     /// [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) says.
     ///
     /// Calls of [`Client::lock`] that are waiting end with
-    /// [`LockError::Closed`](crate::LockError::Closed). Running lock blocks and withdrawals get
-    /// [`ClientBuilder::close_timeout`](crate::ClientBuilder::close_timeout) to end. While it waits for a
-    /// block, new locks fail too, except in the task or thread of a running block or action.
-    /// It does not wait for actions that still run, and the client can be used afterwards.
+    /// [`LockError::Closed`](crate::LockError::Closed). Running lock blocks and the cleanup of
+    /// cancelled acquires get [`ClientBuilder::close_timeout`](crate::ClientBuilder::close_timeout)
+    /// to end. While `close` waits for a block, new locks fail too, except in the task or thread of
+    /// a running block or action. `close` does not wait for actions that still run, and the client
+    /// can be used afterwards.
     ///
     /// # Dropping
     /// The background work continues.
@@ -150,7 +151,8 @@ impl Client {
 
     /// Closes the client permanently, and waits for background work as [`Client::close`] does. From
     /// now on, this client and its clones refuse new locks, leases and actions, except in the task
-    /// or thread of a running block or action. Single commands still work.
+    /// or thread of a running block or action. Reads and low-level commands, such as
+    /// [`Client::acquire`], still work.
     ///
     /// # Dropping
     /// The background work continues.
@@ -425,7 +427,8 @@ impl Client {
     }
 
     /// Lists one page of a scope's records from one node's local copy, which may be stale. Returns
-    /// the records and the cursor of the next page.
+    /// the records, without their stored results, and the cursor of the next page. Continue until
+    /// the cursor is `None`, even after an empty page.
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`.
@@ -443,7 +446,8 @@ impl Client {
     }
 
     /// Lists one page of the records of the scopes that the credential may list. Returns the
-    /// records and the cursor of the next page.
+    /// records, without their stored results, and the cursor of the next page. Continue until the
+    /// cursor is `None`, even after an empty page.
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`. Nodes of an older build refuse this.
@@ -478,9 +482,10 @@ impl Client {
         }
     }
 
-    /// Deletes a scope's records as an operator, as many as one request has time for. If
-    /// [`Erased::next`] is set, more records may remain: call this method again with that cursor.
-    /// Returns `None` if the request's deadline, `not_after_ms`, has passed.
+    /// Deletes records by key, key prefix or scope, as an operator. Records in progress are kept
+    /// unless [`EraseRequest::in_progress`] is set. One request deletes as many records as it has
+    /// time for: if [`Erased::next`] is set, call this method again with that cursor. Returns
+    /// `None` if the request's deadline, `not_after_ms`, has passed.
     ///
     /// A request without a cursor is not retried after an unknown outcome, because a second erase
     /// could delete the result of a later run.

@@ -34,8 +34,8 @@ pub struct Config {
     /// added to the limit, and so is time in the client's own queue during a burst.
     pub timeout: Duration,
     /// How long the client waits for a node's response before it tries another node: 4 s by
-    /// default. Time spent waiting for another holder does not count, and the timer restarts while
-    /// a large body is being transferred. Keep it longer than the node's `request_timeout_ms`.
+    /// default. A call's `wait` is added, and the timer restarts while a large body is being
+    /// transferred. Keep it longer than the node's `request_timeout_ms`.
     pub send_timeout: Duration,
     /// How long the client keeps trying to store a result after its action has returned: five
     /// minutes by default. See [`ClientBuilder::record_for`](crate::ClientBuilder::record_for).
