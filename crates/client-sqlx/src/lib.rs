@@ -35,7 +35,8 @@ impl<DB: Database> Sqlx<DB> {
         Self { pool, begin: "BEGIN" }
     }
 
-    /// Begins transactions with this statement, such as `BEGIN ISOLATION LEVEL SERIALIZABLE`.
+    /// Begins transactions with this statement, such as `BEGIN ISOLATION LEVEL SERIALIZABLE` on
+    /// PostgreSQL. MySQL's `BEGIN` takes no isolation level: set it on the pool's connections.
     #[must_use]
     pub fn begin_with(self, statement: &'static str) -> Self {
         Self { begin: statement, ..self }

@@ -171,9 +171,9 @@ impl<P> Once<P> {
     }
 
     /// The maximum time that the action may run. After that, heartbeats stop, an async action is
-    /// dropped, and the call fails with [`OnceError::LeaseLost`]. Blocking code keeps running, and
-    /// its result is stored unless another caller has taken over. By default there is no limit. See
-    /// [`LeaseRequest::max_hold`].
+    /// dropped, and the call fails with [`OnceError::LeaseLost`]. An action of the blocking client
+    /// keeps running instead, and its result is stored unless another caller has taken over. By
+    /// default there is no limit. See [`LeaseRequest::max_hold`].
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.request = self.request.max_hold(limit);
         self
@@ -217,8 +217,8 @@ impl<P> Once<P> {
     }
 
     /// How long to try to record a result, before the call ends with [`OnceError::NotRecorded`].
-    /// The default is the client's time limit for a call. The recording continues in the
-    /// background: see [`ClientBuilder::record_for`](crate::ClientBuilder::record_for).
+    /// The default is the client's time limit for a call. The recording continues in the background
+    /// if [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) is longer.
     pub fn record_within(mut self, limit: Duration) -> Self {
         self.record_within = limit;
         self
@@ -228,6 +228,9 @@ impl<P> Once<P> {
     /// decides per error. By default the lease is released and the next caller runs the action
     /// immediately. [`Cause`] lists the exceptions, such as a takeover, `keep` or a manual scope.
     /// Change the default if an error can leave the outcome unknown, such as a payment timeout.
+    ///
+    /// With a closure, the lease is left to expire if the action panics or is dropped, or if the
+    /// closure returns `Release` but an earlier attempt may have run.
     pub fn on_error<Q>(self, policy: Q) -> Once<Q> {
         let Self { request, codec, is_strict, returns_early, record_within, .. } = self;
         Once {

@@ -37,7 +37,7 @@ pub enum ReceiptError {
     /// The result cannot be encoded, or decoded again. The transaction was rolled back.
     #[error("rolled back: the result cannot be encoded")]
     Unencodable(#[source] CodecError),
-    /// The result exceeds the size limit of a record. The transaction was rolled back.
+    /// The encoded result exceeds 1 MiB. The transaction was rolled back.
     #[error("rolled back: the result has {size} bytes, the limit is {limit}")]
     #[non_exhaustive]
     TooLarge {

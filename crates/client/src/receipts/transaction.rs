@@ -98,8 +98,8 @@ impl LeaseHandle {
 
 impl Receipt {
     /// Prepares a transaction with a receipt (the row that records a committed transaction) that
-    /// needs no lease or cluster. It fails if the existing receipt and this call have different
-    /// fingerprints (request hashes). Set its options, and then run it with
+    /// needs no lease or cluster. It fails if the existing receipt and this call both have a
+    /// fingerprint (request hash), and the two differ. Set its options, and then run it with
     /// [`Receipt::transaction_with`].
     pub fn without_lease(scope: &str, key: impl Key, fingerprint: Option<Fingerprint>) -> Self {
         Self::new(Name::new(scope, &key.text()), fingerprint, None)

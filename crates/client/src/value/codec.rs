@@ -12,13 +12,13 @@ use crate::value::exact;
 pub enum Codec {
     /// JSON, with type `application/json`. Every language can read it.
     ///
-    /// A value that would replay as another one cannot be encoded: NaN, an infinity, and `Some` of
-    /// what is written as null, such as `Some(())`.
+    /// Encoding fails for NaN, an infinity, and `Some` of a value that is written as null, such as
+    /// `Some(())`, because they would not replay as the same value.
     #[default]
     Json,
-    /// bincode with fixed-width integers, with type `application/octet-stream`. It is smaller, but
-    /// only for Rust. It stores neither field names nor a version, so the Rust type must never
-    /// change.
+    /// bincode with fixed-width integers, with type `application/octet-stream`. It is only for
+    /// Rust. It stores neither field names nor a version, so the Rust type must never change. It
+    /// cannot decode a type that needs a self-describing format, such as `serde_json::Value`.
     Bincode,
 }
 

@@ -17,7 +17,7 @@ const INTEGER_MAX: u64 = (1 << 53) - 1;
 
 /// The fingerprint (hash) of a request, the same in the clients of all languages: the SHA-256 of
 /// its canonical JSON (RFC 8785), in hexadecimal. The order of fields does not count, and `10.0` is
-/// `10`.
+/// `10`. The order of elements counts, so use a `BTreeSet` instead of a `HashSet`.
 ///
 /// ```
 /// use serde_json::json;
