@@ -82,17 +82,18 @@ pub enum Obstacle {
     /// The client could not connect to any endpoint.
     #[error("{}", undialled(.0))]
     Dial(#[source] Arc<DialError>),
-    /// The connection failed, or had too many requests in flight.
+    /// The node did not respond in time, or the connection broke or had too many requests in
+    /// flight.
     #[error("the call got no response")]
     Connection(#[source] ConnectionError),
-    /// A node refused the request, but a retry may succeed.
+    /// A node responded with an error, which may be temporary or permanent.
     #[error("a node refused the request")]
     Refusal(#[source] Refusal),
     /// The node's reply does not belong to the request.
     #[error("the node's response does not match the request")]
     WrongAnswer,
-    /// A node refused the request because the cluster's leader cannot decide it. Only a client
-    /// [with causes](crate::Client::with_causes) reports this.
+    /// A node refused the request because the cluster's leader is unreachable, or gets no response
+    /// from a majority. Only a client [with causes](crate::Client::with_causes) reports this.
     #[error("a node refused the request: {0}")]
     Leader(Cause),
 }

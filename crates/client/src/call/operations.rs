@@ -16,13 +16,15 @@ use crate::call::error::CallError;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AcquireOutcome {
-    /// The caller holds the record and must run the action.
+    /// The caller holds the record and can run the action. If `resumed` or `took_over` is set, the
+    /// action may have run before.
     Acquired {
         /// The fencing token.
         token: Token,
         /// When the lease expires, in milliseconds of cluster time.
         lease_until_ms: u64,
-        /// When the record's TTL expires, in milliseconds of cluster time.
+        /// When the unfinished record expires unless its lease lasts longer, in milliseconds of
+        /// cluster time. In a manual scope, this is 2^53 - 1 (never). A complete restarts the TTL.
         ttl_until_ms: u64,
         /// Whether an acquire with the same attempt ID already held this lease.
         resumed: bool,
@@ -44,7 +46,8 @@ pub enum AcquireOutcome {
         /// differ.
         fingerprint_differs: bool,
     },
-    /// The key was already used for a request with a different fingerprint (request hash).
+    /// The key was completed, or is held by this attempt ID, with a different fingerprint (request
+    /// hash). A takeover does not compare fingerprints.
     FingerprintMismatch {
         /// The fingerprint (hash) of the earlier request with this key.
         stored: Fingerprint,
@@ -110,7 +113,8 @@ pub enum CompleteOutcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReleaseOutcome {
-    /// The record is deleted.
+    /// The record is deleted. After a lost response, this is also the outcome if the client's retry
+    /// finds the record absent or held by another token.
     Released,
     /// The lease is lost: the fencing token is stale.
     LeaseLost(LeaseLost),
@@ -134,7 +138,8 @@ pub enum AbandonOutcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AcquireAllOutcome {
-    /// The caller holds all the records and must run the action.
+    /// The caller holds all the records and can run the action. If `resumed` or any `took_over` is
+    /// set, the action may have run before.
     #[non_exhaustive]
     Acquired {
         /// The fencing token.
@@ -154,8 +159,8 @@ pub enum AcquireAllOutcome {
     Replay(Replay),
     /// One of the records cannot be acquired, and so none was.
     Blocked {
-        /// The zero-based index, among the requested records, of the record that could not be
-        /// acquired.
+        /// The index of the record that could not be acquired: 0 is the record of `acquire`, and 1
+        /// is the first of `others`.
         position: u32,
         /// The state of the record that could not be acquired.
         by: Blocker,

@@ -12,13 +12,13 @@ use crate::lease::held::Grant;
 #[non_exhaustive]
 pub enum OnError {
     /// The record is deleted, and the next caller runs the action at once. This is right if the
-    /// action had no effect. It does not apply after `keep`, a lost lease, or a SQL transaction
-    /// that may have committed a receipt.
+    /// action had no effect. It also applies after a takeover and in a manual scope, but not after
+    /// `keep`, a lost lease, or a SQL transaction that may have committed a receipt.
     #[default]
     Release,
-    /// Heartbeats stop and the lease expires. The next caller then takes over and sees
-    /// `may_have_run` or, in a manual scope, waits for an operator. Use this if the side effect may
-    /// still happen, for example after a payment request has timed out.
+    /// Heartbeats stop and the lease expires. The next caller within the TTL then takes over and
+    /// sees `may_have_run` or, in a manual scope, waits for an operator. Use this if the side
+    /// effect may still happen, for example after a payment request has timed out.
     Keep,
     /// The lease ends at once. The next caller takes over and sees `may_have_run` or, in a manual
     /// scope, waits for an operator. This is right if the action may have had its effect, and
@@ -39,10 +39,10 @@ pub enum OnError {
 ///
 /// A lease that is lost, or whose action has called
 /// [`LeaseHandle::keep`](crate::LeaseHandle::keep), is left to expire ("keep" in the table) for
-/// every cause but `Released`. After a receipt (the row that records a committed transaction), only
-/// `Released` releases, and the other releases of the table abandon. The same holds after
-/// `max_hold`, which does not count as a loss here. For a lock outside a manual scope, `Failed` and
-/// `CutOff` count as `Chosen(OnError::Release)`.
+/// every cause but `Released`. After a SQL transaction that may have committed a receipt (the row
+/// with its result), or after `max_hold`, "release" in the table becomes "abandon" for every cause
+/// but `Released`. `max_hold` does not count as a loss here. For a lock outside a manual scope,
+/// `Failed` and `CutOff` count as `Chosen(OnError::Release)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
@@ -83,8 +83,8 @@ pub enum Ending {
     /// The lease ends at once, and the record stays. The next caller sees `may_have_run`. In a
     /// manual scope it waits for an operator.
     Abandon,
-    /// Heartbeats stop, and the lease is left to expire. The next caller then sees `may_have_run`.
-    /// In a manual scope it waits for an operator.
+    /// Heartbeats stop, and the lease is left to expire. The next caller within the TTL then sees
+    /// `may_have_run`. In a manual scope it waits for an operator.
     Keep,
 }
 

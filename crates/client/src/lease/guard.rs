@@ -220,11 +220,11 @@ impl Lease {
     /// on, the action must be over: handles report [`Lost::Ended`], and only [`Lease::release`] can
     /// still release the record.
     ///
-    /// After [`CompleteError::Call`], heartbeats and retries go on in the background, with or
-    /// without this guard, for as long as
-    /// [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) says. [`Client::close`]
-    /// waits for them. This may also be called again, with the same payload or another one. The
-    /// first payload that commits is stored.
+    /// After [`CompleteError::Call`], retries continue in the background, with or without this
+    /// guard, for as long as [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) says.
+    /// [`Client::close`] waits for them. Heartbeats continue meanwhile and, if the retries time
+    /// out, until this guard is dropped. This method may also be called again, with the same
+    /// payload or another one. The first payload that commits is stored.
     ///
     /// # Errors
     /// [`CompleteError`].
@@ -331,10 +331,10 @@ impl Lease {
         self.hold.ending(cause)
     }
 
-    /// Ends the lease without a result, and returns whether it was released, abandoned or left to
-    /// expire. That depends on `cause`, and on whether an earlier attempt may have run: see
-    /// [`Cause`]. A cluster too old to abandon lets the lease expire. Handles report
-    /// [`Lost::Ended`] before anything is sent.
+    /// Ends the lease without a result: releases it, abandons it or lets it expire. The choice
+    /// depends on `cause`, and on whether an earlier attempt may have run: see [`Cause`]. Returns
+    /// that choice, even if the token was stale and the record did not change. A cluster too old to
+    /// abandon lets the lease expire. Handles report [`Lost::Ended`] before anything is sent.
     ///
     /// # Errors
     /// [`CallError`]. Without an answer, it is retried in the background for the time of one lease.

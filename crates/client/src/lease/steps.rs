@@ -20,7 +20,8 @@ pub enum Blocked {
         /// The fingerprint (hash) of this request.
         received: Fingerprint,
     },
-    /// Another holder's transaction was still open after the wait.
+    /// Another holder's transaction for the same key and step was still open after
+    /// [`Receipt::wait`](crate::receipts::Receipt::wait).
     #[error("in progress: another holder's transaction is still open")]
     InProgress,
     /// The transaction's callback committed or rolled back by itself, ignored a deadlock, or
