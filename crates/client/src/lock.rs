@@ -37,8 +37,8 @@ pub enum LockError<E> {
     /// Not run: the key has a stored result, so it cannot be a lock.
     #[error("the record is already complete, so it cannot be a lock: choose another key")]
     Completed,
-    /// Not run: [`Client::close`] was called during the wait or is waiting for a block, or
-    /// [`Client::shutdown`] was called.
+    /// Not run: the client was closing ([`Client::close`]) when the lock was requested or during
+    /// the wait, or [`Client::shutdown`] was called.
     #[error("the client was closed before the lock was acquired")]
     Closed,
     /// The block returned this error.
@@ -119,8 +119,8 @@ impl Lock {
     }
 
     /// Waits for the lock, runs the block, and releases the lock. If the lock is lost, the block's
-    /// future is dropped. In a manual scope, an error or a panic abandons the lock instead. After
-    /// [`LeaseHandle::keep`], the lock is left to expire.
+    /// future is dropped. In a manual scope, an error or a panic abandons the lock, so other
+    /// callers wait for an operator. After [`LeaseHandle::keep`], the lock is left to expire.
     ///
     /// # Errors
     /// [`LockError`]. The block's own error wins over a lost lock.

@@ -18,9 +18,11 @@ pub type Outcome<T, E> = Result<Done<T>, OnceError<T, Arc<E>>>;
 pub struct Outcomes<T, E> {
     /// One outcome for each item, in their order.
     pub items: Vec<Outcome<T, E>>,
-    /// The number of leading items whose records are complete. A consumer may commit its offset
-    /// past these items, and must have the rest redelivered. An item whose result is too large or
-    /// cannot be decoded counts as complete, because a redelivery would not change that.
+    /// The number of leading items that are done. A consumer may commit its offset past these
+    /// items, and must have the rest redelivered. An item whose result is too large or cannot be
+    /// encoded or decoded counts as done, because a redelivery would not change that. Any other
+    /// error ends the count, even a fingerprint mismatch or an invalid key, which a redelivery does
+    /// not fix.
     pub commit: usize,
 }
 

@@ -25,8 +25,8 @@ pub enum OnceError<T, E> {
     /// another holder's open transaction.
     #[error("not run: no lease and no result")]
     Lease(#[source] LeaseError),
-    /// The action ran in an earlier call, but its stored result is missing or cannot be decoded as
-    /// this type. If it has no result at all, [`OnceError::not_kept`] says why.
+    /// The action has already run, but its stored result is missing or cannot be decoded as this
+    /// type. If it has no result at all, [`OnceError::not_kept`] says why.
     #[error("run before, and {}", unreadable(.payload.as_deref(), .source.as_ref()))]
     Unreadable {
         /// The payload stored in the record, if there is one.
@@ -36,16 +36,17 @@ pub enum OnceError<T, E> {
         source: Option<CodecError>,
     },
 
-    /// The action returned this error, and no result was stored. By default the lease is released,
-    /// so that a retry runs again: [`crate::Cause`] lists the exceptions.
+    /// The action returned this error, and no result was stored. By default the lease is released
+    /// (`run_together` abandons it), so that a retry runs again: [`crate::Cause`] lists the
+    /// exceptions.
     #[error("the action failed, and may run again")]
     Action(E),
-    /// The lease was lost while the action ran, so its future was dropped. It may have had a side
-    /// effect.
+    /// A lease of the action was lost, so the action's future was dropped or never started. The
+    /// action may have had a side effect.
     #[error("the action was stopped: its lease was lost")]
     LeaseLost(#[source] Lost),
 
-    /// The action ran, but its result exceeds the size limit and is not stored. After `once`, the
+    /// The action ran, but its encoded result exceeds 1 MiB and is not stored. After `once`, the
     /// lease is still held: store a smaller result with [`Lease::complete`]. If you drop the lease
     /// or close the client first, the record is completed without a result ([`NotKept`]), so the
     /// action does not run again. `once_many` has already completed the record in that way.
@@ -56,14 +57,16 @@ pub enum OnceError<T, E> {
         /// The lease. After `once` it is still held: use it to record a smaller result. After
         /// `once_many` its record is already complete.
         lease: Lease,
-        /// The maximum result size, in bytes.
+        /// The maximum size of any result, in bytes. A scope may have a lower limit, which is
+        /// reported as [`Event::OversizedResult`](crate::Event::OversizedResult) instead.
         limit: usize,
         /// The size of the result as it would be stored, in bytes.
         size: usize,
     },
-    /// The action ran, but its result is not recorded, or the outcome is unknown. Unless `source`
-    /// says that the lease was lost, the lease is still held, and the recording continues in the
-    /// background, even if this error is dropped: see [`Lease::complete`].
+    /// The action ran, but its result is not known to be recorded, so the action may run again.
+    /// Unless `source` says that the lease was lost, heartbeats and retries continue in the
+    /// background until [`record_for`](crate::ClientBuilder::record_for) has passed, even if this
+    /// error is dropped: see [`Lease::complete`].
     #[error("run, not recorded")]
     NotRecorded {
         /// The value that the action returned.
@@ -75,8 +78,8 @@ pub enum OnceError<T, E> {
         source: CompleteError,
     },
     /// The action ran, but its result could not be encoded or, with [`crate::Once::strict`],
-    /// decoded again. The record is completed without a result, so the action does not run again.
-    /// Duplicates get [`OnceError::not_kept`].
+    /// decoded to the same data. The record is completed without a result, so the action does not
+    /// run again. Duplicates get [`OnceError::Unreadable`].
     #[error("run, and recorded without its result, which cannot be written")]
     Unwritten {
         /// The value that the action returned.
@@ -127,8 +130,8 @@ impl<T, E> OnceError<T, E> {
         }
     }
 
-    /// If the action ran in an earlier call but its result was not stored, returns the reason.
-    /// Otherwise returns `None`.
+    /// If this error is [`OnceError::Unreadable`] because the action ran but its result was not
+    /// stored, returns the reason. Otherwise returns `None`.
     #[must_use]
     pub fn not_kept(&self) -> Option<NotKept> {
         let Self::Unreadable { payload, source: None } = self else { return None };

@@ -24,8 +24,8 @@ pub enum LeaseError {
     #[error("the request is not valid")]
     Invalid(#[from] Invalid),
     /// Another attempt still holds the record after the wait. See also [`LeaseError::is_expired`].
-    /// After [`Blocked::InProgress`](crate::Blocked) the other holder is not known: `holder` is
-    /// empty, and `token` is the caller's own.
+    /// A SQL receipt that finds another holder's transaction still open also causes this error.
+    /// Then `holder` is empty, `token` is the caller's own, and `retry_after_ms` is 1000.
     #[error("{}", in_progress(*.retry_after_ms, *.token))]
     InProgress {
         /// What is left of the holder's lease, in milliseconds. Zero means that the lease has
@@ -50,9 +50,9 @@ pub enum LeaseError {
     /// The record was acquired, but lost before it could be used.
     #[error("the lease was lost right after it was acquired")]
     LeaseLost(LeaseLost),
-    /// The acquire was refused, reached no node, or has an unknown outcome. After `Unknown`, the
-    /// client withdraws the attempt in the background. If the caller has supplied the attempt, the
-    /// record may be held for one lease instead.
+    /// The acquire was refused, reached no node, or has an unknown outcome. The client gives up a
+    /// possible grant in the background, unless you set [`attempt`](crate::LeaseRequest::attempt):
+    /// then the lease is left to expire.
     #[error("no response to the acquire")]
     Call(#[source] Box<CallError>),
     /// The record was acquired, but the cluster responded too slowly for the lease to be used

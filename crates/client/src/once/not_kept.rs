@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tenure_api::not_kept::{self, ERROR, ERROR_CHARS, KIND, REASON_CHARS};
 use tenure_state_machine::Payload;
 
-/// The attribute of a record that is COMPLETE without a result, for example because the result was
-/// too large. Its value is the reason.
+/// The name of the payload attribute in which a [`NotKept`] marker says why a result was not
+/// stored, for example because it was too large.
 pub const UNWRITTEN: &str = not_kept::UNWRITTEN;
 
 /// A marker that is stored instead of a result, for example because the result was too large. It

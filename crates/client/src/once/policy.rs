@@ -25,10 +25,10 @@ pub trait ErrorPolicy<E> {
     fn after(&self, error: &E) -> OnError;
 
     /// Decides how the lease ends when an error cannot show whether the side effect happened: the
-    /// action panicked, or it failed and an earlier attempt [may have
-    /// run](crate::LeaseHandle::may_have_run). The default, `Keep`, lets the lease expire. If this
-    /// returns `Release`, [`ErrorPolicy::after`] still decides for an error. The lease of a dropped
-    /// action is left to expire if this returns `Keep`, and is otherwise abandoned.
+    /// action panicked, or [`ErrorPolicy::after`] chose `Release` although an earlier attempt [may
+    /// have run](crate::LeaseHandle::may_have_run). The default, `Keep`, lets the lease expire. The
+    /// lease of a dropped action is left to expire if this returns `Keep`, and is otherwise
+    /// abandoned.
     fn after_break(&self) -> OnError {
         OnError::Keep
     }

@@ -145,10 +145,11 @@ impl LeaseRequest {
         self
     }
 
-    /// Makes the lease a lock, for a program that needs [`Client::lock`] as a guard. The wait may
-    /// then exceed 24 h. Outside a manual scope, an error or a cancellation releases the lease by
-    /// default. Unless you set `attempt`, `warn` is called when an outage during the wait outlasts
-    /// the client's timeout.
+    /// Makes the lease a lock that you hold as a guard, instead of passing a block to
+    /// [`Client::lock`]. The acquire waits only if you set `wait`, which may then exceed 24 h.
+    /// Outside a manual scope, an error or a cancellation releases the lease by default. Unless you
+    /// set `attempt`, `warn` is called when an outage during the wait outlasts the client's
+    /// timeout.
     pub fn for_lock(mut self, warn: fn(&Name, &dyn Error)) -> Self {
         self.lock = Some(warn);
         self
@@ -194,8 +195,8 @@ impl LeaseRequest {
     ///
     /// # Dropping
     /// A waiting acquire leaves its queue. A grant that is on its way is given up in the
-    /// background. But a grant to an [attempt](LeaseRequest::attempt) of the caller's stays held for
-    /// one lease, because the caller may resume it.
+    /// background. But if you set [`attempt`](LeaseRequest::attempt), the lease is left to expire,
+    /// because you may resume it.
     pub async fn acquire(self) -> Result<Leased, LeaseError> {
         let waiting = self.waiting();
         let mut leased = self.acquire_unmeasured().await;
