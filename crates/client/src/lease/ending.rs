@@ -12,9 +12,9 @@ use crate::lease::held::Grant;
 #[non_exhaustive]
 pub enum OnError {
     /// The record is deleted, and the next caller runs the action at once. This is right if the
-    /// action had no effect. If you choose it explicitly, it applies even after a takeover or in a
-    /// manual scope. It does not apply after `keep`, a lost lease, or a SQL transaction that may
-    /// have committed a receipt.
+    /// action had no effect. It does not apply after `keep`, a lost lease, or a SQL transaction
+    /// that may have committed a receipt. If an earlier attempt may have run,
+    /// `on_error(OnError::Release)` still releases, but a closure's `Release` counts as `Keep`.
     #[default]
     Release,
     /// Heartbeats stop and the lease expires. The next caller within the TTL then takes over and
