@@ -49,15 +49,17 @@ public final class ReceiptFallback {
    * Tries to acquire the lease of the key {@code name}, and returns a substitute lease ({@link
    * Lease#isFallback}) if the cluster is unavailable. Run the action in that lease's {@code
    * transaction}, with the same {@code database} and {@code receipt}, so that the SQL receipt
-   * prevents duplicates. If the cluster reports the key as held or reused, but the database has a
-   * finished receipt for this request, the result is a {@link Replay} with only its payload.
+   * prevents duplicates. If the cluster reports the key as held, or as completed with a different
+   * fingerprint (request hash), but the database has a finished receipt for this request, the
+   * result is a {@link Replay} with only its payload.
    *
    * <p>If {@link TenureBuilder#fallbackLimit} is reached, the call waits for the cluster or for a
    * free slot.
    *
    * @throws RefusedException with the code {@code too_many_running} if that wait exceeds the
-   *     client's timeout, or the outage already has; or if the key already has a substitute lease,
-   *     and {@code options} allows no wait
+   *     client's timeout, or if the limit is reached in an outage that has already lasted longer
+   *     than that timeout; or if the key already has a substitute lease, and {@code options} allows
+   *     no wait
    */
   public Leased tryLease(Name name, Options options, DataSource database, ReceiptOptions receipt) {
     requireNonNull(database, "database");

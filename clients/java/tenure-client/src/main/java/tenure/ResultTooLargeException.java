@@ -6,7 +6,8 @@ package tenure;
  * NoResultException}.
  *
  * <p>After {@code once}, you can first store a smaller result through {@link #lease()}. That chance
- * ends when you close the lease or the client, or after one more lease period.
+ * ends when you close the lease or the client, or after one more lease period. Until then,
+ * duplicates find the key still in progress.
  */
 public final class ResultTooLargeException extends NotRecordedException {
   private static final long serialVersionUID = 1;

@@ -26,7 +26,8 @@ public sealed interface StoredRecord {
    * @param acquiredMs when the lease was granted
    * @param leaseUntilMs when the lease expires, unless it is renewed
    * @param leaseLeft the time until the lease expires; zero if it has expired
-   * @param ttlUntilMs when the record's time to live ends
+   * @param ttlUntilMs when the record is deleted, unless its lease lasts longer. Under the manual
+   *     takeover policy, this time is never reached.
    * @param at the log position and time of the response
    */
   record Held(

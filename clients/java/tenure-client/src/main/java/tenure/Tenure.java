@@ -39,9 +39,10 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Creates a client with the default settings for the nodes at {@code endpoints}, each given as
-   * {@code host:port}. Without arguments, the addresses come from the environment variable {@code
-   * TENURE_ENDPOINTS}. The connection is opened by the first call.
+   * Creates a client for the nodes at {@code endpoints}, each given as {@code host:port}. Without
+   * arguments, the addresses come from the environment variable {@code TENURE_ENDPOINTS}. The
+   * credential, CA and region come from their {@code TENURE_*} variables, and other settings have
+   * their defaults. The connection is opened by the first call.
    */
   public static Tenure connect(String... endpoints) {
     return builder().endpoints(endpoints).build();
@@ -83,9 +84,9 @@ public final class Tenure implements AutoCloseable {
    *
    * <p>The key's lease is renewed while the action runs. If the action throws, the caller gets that
    * exception, nothing is stored, and by default the next call runs the action again. After {@link
-   * UnsureException}, or a future's timeout or cancellation, the lease must expire first. In a
-   * manual scope an operator must resolve it: see {@link Options#onError}. The action can also run
-   * again after a crash: see {@link Lease#mayHaveRun}.
+   * UnsureException}, or a future's timeout or cancellation, the lease must expire first. Under the
+   * manual takeover policy, the key stays blocked until an operator resolves it: see {@link
+   * Options#onError}. The action can also run again after a crash: see {@link Lease#mayHaveRun}.
    *
    * @throws LeaseLostException if the action failed because {@link Options#maxHold} interrupted it
    * @throws InProgressException if another call is still running the action after {@link
@@ -195,7 +196,7 @@ public final class Tenure implements AutoCloseable {
   /**
    * Tries to acquire the lease of the key {@code name}. Returns a {@link Lease}, which is renewed
    * in the background until you end it; a {@link Replay} if the key has already completed; or
-   * {@link InProgress} if another caller holds the lease.
+   * {@link InProgress} if another caller still holds the lease after {@link Options#waitUpTo}.
    */
   public Leased tryLease(Name name, Options options) {
     Futures.checkInterrupt();
@@ -255,7 +256,8 @@ public final class Tenure implements AutoCloseable {
    *
    * @throws InProgressException if another caller still holds the lock after {@link
    *     LockOptions#timeout}
-   * @throws LeaseLostException if the lock was lost before the block ended
+   * @throws LeaseLostException if the lock was lost while the block ran, unless the block throws an
+   *     unrelated exception
    * @throws CancellationException if the client is closed during the wait
    */
   public <X extends Throwable> void lock(Name name, LockOptions options, HeldLock.Block<X> block)
@@ -276,7 +278,7 @@ public final class Tenure implements AutoCloseable {
    * returns or throws, but is left to expire after {@link HeldLock#keep} or an exception that
    * {@link Cause#of(Throwable)} classifies as unsure. Under the manual takeover policy, any
    * exception leaves it for an operator. If the lock is lost, the thread is interrupted, and the
-   * call throws {@link LeaseLostException}.
+   * call throws {@link LeaseLostException}, unless the block throws an unrelated exception.
    */
   public <X extends Throwable> void lock(Name name, HeldLock.Block<X> block) throws X {
     lock(name, LockOptions.defaults(), block);
@@ -291,8 +293,8 @@ public final class Tenure implements AutoCloseable {
    *
    * @throws InProgressException if another caller still holds the lock after {@link
    *     LockOptions#timeout}
-   * @throws LeaseLostException if the lock was lost before the block ended, which also interrupts
-   *     the block
+   * @throws LeaseLostException if the lock was lost while the block ran, unless the block throws an
+   *     unrelated exception. The loss also interrupts the block.
    */
   public <T, X extends Throwable> T withLock(
       Name name, LockOptions options, HeldLock.Call<T, X> block) throws X {
@@ -318,20 +320,20 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * Sends one low-level acquire for the key {@code name}. The outcome is {@link Acquired} with a
-   * fencing token, {@link Replay} if the key has already completed, or {@link InProgress} if
-   * another caller holds it. The lease is not renewed automatically: call {@code extend}, and then
-   * {@code complete} or {@code release}.
+   * Tries to acquire the lease of the key {@code name}, as a low-level command. The outcome is
+   * {@link Acquired} with a fencing token, {@link Replay} if the key has already completed, or
+   * {@link InProgress} if another caller holds it. The lease is not renewed automatically: call
+   * {@code extend}, and then {@code complete} or {@code release}.
    */
   public AcquireOutcome acquire(Name name, Options options) {
     return acquiring(Target.one(name), options, cluster.commands::acquireOne);
   }
 
   /**
-   * Sends one low-level acquire for the key {@code name}. The outcome is {@link Acquired} with a
-   * fencing token, {@link Replay} if the key has already completed, or {@link InProgress} if
-   * another caller holds it. The lease is not renewed automatically: call {@code extend}, and then
-   * {@code complete} or {@code release}. The lease lasts 30 seconds.
+   * Tries to acquire the lease of the key {@code name}, as a low-level command. The outcome is
+   * {@link Acquired} with a fencing token, {@link Replay} if the key has already completed, or
+   * {@link InProgress} if another caller holds it. The lease is not renewed automatically: call
+   * {@code extend}, and then {@code complete} or {@code release}. The lease lasts 30 seconds.
    */
   public AcquireOutcome acquire(Name name) {
     return acquire(name, Options.defaults());
@@ -339,8 +341,9 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Stores {@code payload}, which may be null, as the result of the key {@code name}, and ends its
-   * lease. Duplicates then get that result. {@code token} is the fencing token from {@code
-   * acquire}. Throws {@link LeaseLostException} if the token is stale, as after a takeover.
+   * lease. Duplicates then get that result; repeating the call does not replace it. {@code token}
+   * is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if the token is
+   * stale, as after a takeover.
    */
   public Completed complete(Name name, long token, Payload payload, Options options) {
     return write(
@@ -350,8 +353,9 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Stores {@code payload}, which may be null, as the result of the key {@code name}, and ends its
-   * lease. Duplicates then get that result. {@code token} is the fencing token from {@code
-   * acquire}. Throws {@link LeaseLostException} if the token is stale, as after a takeover.
+   * lease. Duplicates then get that result; repeating the call does not replace it. {@code token}
+   * is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if the token is
+   * stale, as after a takeover.
    */
   public Completed complete(Name name, long token, Payload payload) {
     return complete(name, token, payload, Options.defaults());
@@ -445,6 +449,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Atomically acquires the leases of up to 16 keys with one fencing token: either all of them or
    * none. The call does not wait for other holders, and the leases are not renewed automatically.
+   * If only some of the keys have completed, and none is held, it throws {@link RefusedException}
+   * with the code {@code partly_complete}.
    */
   public AcquireAllOutcome acquireAll(List<Name> names, Options options) {
     return acquiring(Target.all(names), options, cluster.commands::acquireAll);
@@ -453,6 +459,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Atomically acquires the leases of up to 16 keys with one fencing token: either all of them or
    * none. The call does not wait for other holders, and the leases are not renewed automatically.
+   * If only some of the keys have completed, and none is held, it throws {@link RefusedException}
+   * with the code {@code partly_complete}.
    */
   public AcquireAllOutcome acquireAll(List<Name> names) {
     return acquireAll(names, Options.defaults());
