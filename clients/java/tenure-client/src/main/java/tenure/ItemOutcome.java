@@ -5,7 +5,7 @@ import java.util.Optional;
 /**
  * The outcome of one item in a batch of {@code onceMany} or {@code onceTogether}.
  *
- * @param status whether the item's action ran, was a duplicate, or failed
+ * @param status what happened to the item, for example that its action ran or was a duplicate
  * @param value the action's result, from this run or an earlier one; null if there is none
  * @param error the exception that affected this item, if any
  */
@@ -37,7 +37,7 @@ public record ItemOutcome<T>(Status status, T value, Optional<Throwable> error) 
   }
 
   /**
-   * Returns whether the item's key is completed, by this call or an earlier one, so that its
+   * Returns whether the item is known to be completed, by this call or an earlier one, so that its
    * message can be acknowledged. True for the statuses {@code RAN} and {@code REPLAYED}.
    */
   public boolean isDone() {

@@ -34,9 +34,8 @@ public final class Items<I> {
 
   /**
    * Returns a copy of the batch in which the function computes each item's fingerprint (request
-   * hash). An item fails if its key was completed with a different fingerprint, or if an earlier
-   * item of the batch has the same key and a different fingerprint. A null fingerprint is not
-   * compared.
+   * hash). An item fails if its key was completed with a different fingerprint, or if the batch's
+   * first item with that key has a different fingerprint. A null fingerprint is not compared.
    */
   public Items<I> fingerprints(Function<? super I, String> fingerprint) {
     return new Items<>(list, name, requireNonNull(fingerprint, "fingerprint"));

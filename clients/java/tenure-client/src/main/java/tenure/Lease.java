@@ -151,7 +151,8 @@ public final class Lease implements Leased, AutoCloseable {
    * Declares that the action may have had its side effect. If the action then ends without a
    * result, the key is not freed: other callers are blocked until the lease expires or, under the
    * manual takeover policy, until an operator resolves it. The next holder sees {@link #mayHaveRun}
-   * as true. You can still store a result, or free the key with {@link #release}.
+   * as true, unless the record has outlived its TTL. You can still store a result, or free the key
+   * with {@link #release}.
    */
   public void keep() {
     holding.apply(LeaseState.Step.KEEP);
@@ -162,8 +163,8 @@ public final class Lease implements Leased, AutoCloseable {
    * transaction that also stores its result in a {@linkplain Receipts receipt} row. Later leases
    * get the stored result without running {@code body}, until a sweep deletes the row. Each receipt
    * of one lease needs its own {@link ReceiptOptions#step}. An exception from {@code body} rolls
-   * back. The result is serialized with {@code codec}. The lease itself is completed as usual, when
-   * the action returns.
+   * back. The result is serialized with {@code codec}. This method does not complete the lease:
+   * {@code once} does that when its action returns, or you call {@link #record}.
    *
    * <p>With the Spring Boot starter, the body joins the thread's open transaction on {@code
    * database}, and the lease is completed only after that commits.
@@ -182,9 +183,9 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
    * transaction that also stores its result in a {@linkplain Receipts receipt} row. Later leases
-   * get the stored result without running {@code body}, until a sweep deletes the row. Each receipt
-   * of one lease needs its own {@link ReceiptOptions#step}. An exception from {@code body} rolls
-   * back. The result is stored as JSON.
+   * get the stored result without running {@code body}, until a sweep deletes the row. For a second
+   * receipt on one lease, use an overload that takes options, and set {@link ReceiptOptions#step}.
+   * An exception from {@code body} rolls back. The result is stored as JSON.
    */
   public <T, X extends Throwable> T transaction(
       DataSource database, Class<T> type, TransactionBody<T, X> body) throws SQLException, X {
@@ -207,9 +208,10 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
    * transaction that also stores its result in a {@linkplain Receipts receipt} row. Later leases
-   * get the stored result without running {@code body}, until a sweep deletes the row. Each receipt
-   * of one lease needs its own {@link ReceiptOptions#step}. An exception from {@code body} rolls
-   * back. The result is stored as JSON. The connection must be in auto-commit mode, and stays open.
+   * get the stored result without running {@code body}, until a sweep deletes the row. For a second
+   * receipt on one lease, use an overload that takes options, and set {@link ReceiptOptions#step}.
+   * An exception from {@code body} rolls back. The result is stored as JSON. The connection must be
+   * in auto-commit mode, and stays open.
    */
   public <T, X extends Throwable> T transaction(
       Connection connection, Class<T> type, TransactionBody<T, X> body) throws SQLException, X {
@@ -236,10 +238,10 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Makes database writes happen exactly once for this lease's key: runs {@code body} in a SQL
    * transaction that also stores its result in a {@linkplain Receipts receipt} row. Later leases
-   * get the stored result without running {@code body}, until a sweep deletes the row. Each receipt
-   * of one lease needs its own {@link ReceiptOptions#step}. An exception from {@code body} rolls
-   * back. The result is stored as JSON. The adapter's database library runs the transaction, and
-   * {@code body} receives its transaction object.
+   * get the stored result without running {@code body}, until a sweep deletes the row. For a second
+   * receipt on one lease, use an overload that takes options, and set {@link ReceiptOptions#step}.
+   * An exception from {@code body} rolls back. The result is stored as JSON. The adapter's database
+   * library runs the transaction, and {@code body} receives its transaction object.
    */
   public <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database, Class<T> type, ReceiptAdapter.Body<Tx, T, X> body)
@@ -267,8 +269,8 @@ public final class Lease implements Leased, AutoCloseable {
    *
    * <p>If the cluster does not confirm in time, this method throws, and the client keeps retrying
    * in the background. If the payload is too large or invalid, this method throws, and you can call
-   * it again with another payload. If you close the lease instead, the key is marked as done, and
-   * duplicates get {@link NoResultException}.
+   * it again with another payload. If you close the lease after such a refusal, the key is marked
+   * as done, and duplicates get {@link NoResultException}.
    */
   public Completed complete(Payload payload) {
     return await(result.completeWith(payload, Options.defaults()));
@@ -322,7 +324,9 @@ public final class Lease implements Leased, AutoCloseable {
    * ReceiptFallback}, the SQL database already has the result, so a failed write to the cluster is
    * ignored.
    *
-   * @throws NotRecordedException if the value is not stored, or not confirmed yet
+   * @throws NotRecordedException if the value cannot be serialized, or the write is refused or not
+   *     confirmed yet. A value that exceeds only its scope's size limit, or by default one that
+   *     reads back differently, gives a {@link ResultWarning} instead.
    * @throws InvalidArgumentException if a future, a stream or a publisher is to be stored as JSON
    */
   public <T> void record(Codec<T> codec, T value) {
@@ -353,7 +357,7 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Gives up the lease and deletes the key's record, even if the action may have had its side
    * effect. The next caller runs the action with {@code mayHaveRun()} false. Throws {@link
-   * LeaseLostException} if the key is completed or was taken over.
+   * LeaseLostException} if the record is completed, taken over or already gone.
    */
   public void release() {
     await(delete());
@@ -362,7 +366,8 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Gives up the lease and deletes the key's record without blocking, even if the action may have
    * had its side effect. The next caller runs the action with {@code mayHaveRun()} false. The
-   * future fails with {@link LeaseLostException} if the key is completed or was taken over.
+   * future fails with {@link LeaseLostException} if the record is completed, taken over or already
+   * gone.
    */
   public CompletableFuture<Void> releaseAsync() {
     return cluster.handOut(delete());
@@ -371,8 +376,8 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Gives up the lease without storing a result. Depending on {@code cause}, the client deletes the
    * record, expires the lease now, or lets the lease run out. A result that is stored, or still
-   * being stored, is not undone. An interrupt does not abort this method, and in an outage the
-   * client retries in the background, unless you set {@link Options#attempt}.
+   * being stored, is not undone. An interrupt does not abort this method. In an outage, the client
+   * retries in the background, unless you set {@link Options#attempt}.
    */
   public void end(Cause cause) {
     holding.bounded(finish(cause)).exceptionally(timeout -> null).join();

@@ -6,6 +6,7 @@ import java.util.UUID;
 
 /**
  * Identifies one idempotent operation or lock. Calls with equal names are duplicates of each other.
+ * Neither part may be blank or contain control characters.
  *
  * @param scope the namespace, such as {@code mail}: 1 to 128 characters, without {@code :}
  * @param key the idempotency key within the scope, such as an order ID: 1 to 255 characters

@@ -123,8 +123,9 @@ public final class Options {
    * null, the record is deleted ({@link Ending#RELEASE}). The default is {@link Ending#ABANDON}
    * instead if an earlier attempt may have run, or if the scope has the manual takeover policy.
    * This option does not apply to {@code onceTogether}, or after an interrupt, a timeout, an {@link
-   * UnsureException}, {@link Lease#keep} or a lost lease, which never delete the record. A lease
-   * that has used a SQL receipt is abandoned instead of released.
+   * UnsureException}, {@link Lease#keep} or a lost lease, which never delete the record. If a
+   * {@code transaction} call on the lease has found a SQL receipt or may have committed one, the
+   * lease is abandoned instead of released.
    */
   public Options onError(Ending onError) {
     return with(copy -> copy.onError = onError);
@@ -177,10 +178,10 @@ public final class Options {
 
   /**
    * Returns a copy that sets whether a blocking {@code once} inside a Spring transaction stores its
-   * result only after that transaction commits. After a rollback, nothing is then stored, and the
-   * action can run again. Use true if the action writes through the transaction, and false for
-   * another side effect, such as an email. The default is false. Leaving the option unset logs a
-   * warning inside an HTTP request that has a receipt.
+   * result only after that transaction commits. This needs Tenure's Spring Boot starter. After a
+   * rollback, nothing is then stored, and the action can run again. Use true if the action writes
+   * through the transaction, and false for another side effect, such as an email. The default is
+   * false. Leaving the option unset logs a warning inside an HTTP request that has a receipt.
    */
   public Options join(boolean join) {
     return with(copy -> copy.join = join);

@@ -32,7 +32,8 @@ public final class OutcomeUnknownException extends TenureException {
   /**
    * Returns the attempt ID of the acquire whose outcome is unknown. Pass it to {@link
    * Options#attempt} on a retry, to get the lease if it was granted. Empty for other commands, and
-   * if {@link Options#resumable} is false and you set no attempt ID.
+   * if the client cancels the acquire: for example for a lock, or if {@link Options#resumable} is
+   * false and you set no attempt ID.
    */
   public Optional<String> attempt() {
     return Optional.ofNullable(attempt);

@@ -10,9 +10,9 @@ import java.util.List;
  */
 public record Outcomes<T>(List<ItemOutcome<T>> items) {
   /**
-   * Returns the number of consecutive items, from the start of the batch, whose keys are completed.
-   * A queue consumer can commit its offset past exactly these items, and must receive the rest
-   * again.
+   * Returns the number of consecutive items, from the start of the batch, whose status is {@code
+   * RAN} or {@code REPLAYED}. A queue consumer can commit its offset past exactly these items, and
+   * must receive the rest again.
    */
   public int committable() {
     return (int) items.stream().takeWhile(ItemOutcome::isDone).count();

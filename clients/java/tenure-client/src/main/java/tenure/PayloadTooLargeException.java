@@ -31,7 +31,10 @@ public final class PayloadTooLargeException extends TenureException {
     return limit;
   }
 
-  /** Returns the size of the refused payload, in bytes. */
+  /**
+   * Returns the size of the refused payload, in bytes. If the whole request was too large, as for a
+   * gateway, this is the approximate size of that request, in which the body is Base64-encoded.
+   */
   public long size() {
     return size;
   }
