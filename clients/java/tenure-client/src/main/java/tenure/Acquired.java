@@ -8,10 +8,11 @@ import java.util.Optional;
  *
  * @param token the fencing token, which later commands on this lease must pass
  * @param leaseUntilMs when the lease expires, unless it is extended
- * @param ttlUntilMs when the record's time to live ends; 2^53 - 1, for never, under the manual
- *     takeover policy
+ * @param ttlUntilMs when the record expires if it is not completed, unless its lease lasts longer;
+ *     2^53 - 1, for never, under the manual takeover policy
  * @param resumed whether this attempt ID already held the lease, as after a retried request
- * @param tookOver the previous holder, if its lease expired or was abandoned
+ * @param tookOver the previous holder, if its lease expired or was abandoned. Always empty if
+ *     {@code resumed} is true, so use {@link #mayHaveRun} to check for an earlier run.
  * @param attempt the attempt ID, with which a retry gets the same lease back
  * @param at the log position and time of the response
  */

@@ -11,7 +11,7 @@ import java.util.Optional;
  *     behind Unix time
  * @param resumed whether this attempt ID already held the leases, as after a retried request
  * @param tookOver for each key, in the order given, the previous holder whose lease expired or was
- *     abandoned
+ *     abandoned. All are empty if {@code resumed} is true, even after a takeover.
  * @param manual whether any key is in a scope where an expired lease waits for an operator
  * @param attempt the attempt ID, with which a retry gets the same leases back
  * @param at the log position and time of the response

@@ -5,8 +5,8 @@ import java.util.List;
 /**
  * Your code that runs while its key's lease is held, as in {@code once}. The action receives the
  * lease, and returns a result of type {@code T}. Its exceptions, including the checked type {@code
- * X}, reach the caller unchanged, with one exception: if the client interrupts the action because
- * its lease is lost, the caller gets {@link LeaseLostException}.
+ * X}, reach the caller unchanged, with one exception: if the action fails because {@link
+ * Options#maxHold} interrupted it, the caller gets {@link LeaseLostException}.
  */
 @FunctionalInterface
 public interface Action<T, X extends Throwable> {

@@ -1,8 +1,8 @@
 package tenure;
 
 /**
- * Thrown by {@code lease} and {@code withLease} if the key's action has already completed, so no
- * lease is granted. {@link #replay()} has the stored result.
+ * Thrown by {@code lease}, {@code withLease}, {@code lock} and {@code withLock} if the key's action
+ * has already completed, so no lease is granted. {@link #replay()} has the stored result.
  */
 public final class AlreadyCompleteException extends TenureException {
   private static final long serialVersionUID = 1;

@@ -158,10 +158,12 @@ public final class AsyncTenure {
 
   /**
    * Waits for the distributed lock {@code name}, normally in FIFO order, runs {@code block}, and
-   * releases the lock when the block's {@code CompletionStage} completes. Under the manual takeover
-   * policy, a failure leaves the lock for an operator. Losing the lock does not stop the block, so
-   * watch {@link HeldLock#lost}. The future fails with {@link LeaseLostException} if the lock was
-   * lost, and with {@link InProgressException} after {@link LockOptions#timeout}.
+   * releases the lock when the block's {@code CompletionStage} completes. The lock is left to
+   * expire instead after {@link HeldLock#keep} or a failure that {@link Cause#of(Throwable)}
+   * classifies as unsure, such as that of {@code orTimeout}. Under the manual takeover policy, any
+   * failure leaves the lock for an operator. Losing the lock does not stop the block, so watch
+   * {@link HeldLock#lost}. The future fails with {@link LeaseLostException} if the block succeeded
+   * but the lock was lost, and with {@link InProgressException} after {@link LockOptions#timeout}.
    */
   public <T> CompletableFuture<T> lock(
       Name name,

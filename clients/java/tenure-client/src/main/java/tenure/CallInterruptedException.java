@@ -3,6 +3,8 @@ package tenure;
 /**
  * Thrown if the calling thread is interrupted while it waits for the cluster. The thread's
  * interrupt status stays set. If {@link #canCommit()} is true, the command may still take effect.
+ * If {@code once} or {@link Lease#record} is interrupted while it stores a result, this exception
+ * arrives as the cause of a {@link NotRecordedException}.
  */
 public final class CallInterruptedException extends TenureException {
   private static final long serialVersionUID = 1;

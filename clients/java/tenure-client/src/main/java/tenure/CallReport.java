@@ -31,7 +31,10 @@ public final class CallReport {
     this.actionDuration = actionDuration;
   }
 
-  /** Returns the kind of call: {@code once}, {@code lock} or {@code request}. */
+  /**
+   * Returns the kind of call: {@code once}, {@code lock}, {@code request} for the idempotency
+   * filter, or the name that was passed to {@link Tenure#track}.
+   */
   public String operation() {
     return operation;
   }

@@ -21,22 +21,23 @@ import java.util.concurrent.TimeoutException;
 public enum Cause {
   /**
    * The action never started, so it had no side effect. The record is deleted, unless an earlier
-   * attempt may have run the action or the lease has used a SQL receipt. The lease is then
-   * abandoned instead.
+   * attempt may have run the action or the lease has used a SQL receipt. The lease is then expired
+   * at once, and its record stays.
    */
   NOT_BEGUN,
   /**
    * The action threw an ordinary exception, or its lease was closed without a result. By default
    * the record is deleted, so that the next caller runs the action again. If an earlier attempt may
-   * have run, or under the manual takeover policy, the lease is abandoned instead. {@link
-   * Options#onError} changes these defaults. A lease that has used a SQL receipt is always
-   * abandoned instead of deleted.
+   * have run, or under the manual takeover policy, the lease is abandoned instead: it expires at
+   * once, and its record stays. {@link Options#onError} changes these defaults. A lease that has
+   * used a SQL receipt is always abandoned instead of deleted.
    */
   FAILED,
   /**
    * The action was interrupted or timed out, and has stopped, perhaps halfway. The lease is expired
    * at once, unless {@link Lease#keep} was called, and the next holder sees {@code mayHaveRun()} as
-   * true.
+   * true. Without {@code keep}, a lock is released instead, except under the manual takeover
+   * policy.
    */
   CUT_OFF,
   /**

@@ -14,7 +14,8 @@ public interface Codec<T> {
   Payload encode(T value);
 
   /**
-   * Deserializes a stored result for a duplicate call. This method is not called for a record
+   * Deserializes a stored result for a duplicate call. By default, {@link #encodeChecked} also
+   * calls this method on the first run, to check the result. This method is not called for a record
    * without a payload, whose result is null.
    */
   T decode(Payload payload);
@@ -23,9 +24,10 @@ public interface Codec<T> {
    * Serializes a result, deserializes it again as a check, and throws if that round trip fails or
    * changes the value. The default implementation detects a change only in a type that compares by
    * value, and ignores a field that the codec omits. The client reports a failed check as a {@link
-   * ResultWarning}. It throws instead if {@link Options#strictResults} is set, or if a SQL receipt
-   * would lose data. If your codec changes values on purpose, override this method to return {@code
-   * encode(value)}.
+   * ResultWarning}, and duplicates get {@link NoResultException} if the data differs or cannot be
+   * read. The client throws instead of warning if {@link Options#strictResults} is set, or if a SQL
+   * receipt would lose data. If your codec changes values on purpose, override this method to
+   * return {@code encode(value)}.
    */
   default Payload encodeChecked(T value) {
     Payload payload = encode(value);
@@ -90,7 +92,8 @@ public interface Codec<T> {
 
   /**
    * Returns the codec for an action without a result. The codec stores no payload, and ignores a
-   * stored payload.
+   * stored result. A {@linkplain Payload#isMark placeholder} for a result that was not stored still
+   * gives {@link NoResultException}.
    */
   static Codec<Void> none() {
     return new Codec<>() {

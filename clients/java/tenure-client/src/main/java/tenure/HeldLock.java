@@ -59,8 +59,9 @@ public final class HeldLock {
   }
 
   /**
-   * Returns whether the previous holder did not release the lock, for example because it crashed,
-   * and so may have left its work unfinished.
+   * Returns whether the previous holder may have left its work unfinished, because it did not
+   * release the lock, as after a crash. The value can also be true after a retried acquire request.
+   * It is false once that holder's record has expired.
    */
   public boolean mayHaveRun() {
     return lease.mayHaveRun();
@@ -90,9 +91,9 @@ public final class HeldLock {
   }
 
   /**
-   * Prevents the release of the lock when the block ends. The lock is then no longer renewed, and
-   * stays held until its lease expires or, under the manual takeover policy, until an operator
-   * resolves it. Call this method if work that the block started may still be running.
+   * Prevents the release of the lock when the block ends. Renewals stop at the end of the block,
+   * and the lock stays held until its lease expires or, under the manual takeover policy, until an
+   * operator resolves it. Call this method if work that the block started may still be running.
    */
   public void keep() {
     lease.keep();
