@@ -82,8 +82,8 @@ public final class TenureBuilder {
 
   /**
    * Sets the time limit for each request to the cluster, including its retries. The limit excludes
-   * your action, the wait for another holder, and queueing in the client during a burst. The
-   * default is 10 seconds.
+   * your action, and queueing in the client during a burst. The time that a call may wait for
+   * another holder is added to the limit, even in an outage. The default is 10 seconds.
    */
   public TenureBuilder timeout(Duration timeout) {
     this.timeout = Time.checked("timeout", timeout);
@@ -149,9 +149,10 @@ public final class TenureBuilder {
   }
 
   /**
-   * Sets how many calls may run at a time without the cluster, relying only on their SQL receipts
-   * ({@link ReceiptFallback}). Lookups of receipts count too. The limit protects your database in
-   * an outage. The default is 32.
+   * Sets how many threads at a time may run calls without the cluster, relying only on their SQL
+   * receipts ({@link ReceiptFallback}). Lookups of receipts count too. The limit protects your
+   * database in an outage: further calls wait, and throw {@link RefusedException} if that takes too
+   * long. The default is 32.
    */
   public TenureBuilder fallbackLimit(int limit) {
     if (limit < 1) {
@@ -192,7 +193,8 @@ public final class TenureBuilder {
 
   /**
    * Sets the region in which this client runs, so that a nearby node of that region serves its
-   * duplicate calls. The default is the environment variable {@code TENURE_REGION}.
+   * duplicate calls. That node must be among the endpoints. The default is the environment variable
+   * {@code TENURE_REGION}.
    */
   public TenureBuilder region(String region) {
     this.region = region;
@@ -266,10 +268,10 @@ public final class TenureBuilder {
   }
 
   /**
-   * Adds a listener that receives one report per finished {@code once} or {@code lock} call,
-   * {@code @Idempotent} call, or request of the idempotency filter, with its outcome and durations,
-   * for metrics. The listener may run on the client's threads, so it must not block. Its exceptions
-   * are logged, and never fail the call.
+   * Adds a listener that receives one report per finished {@code once} or {@code lock} call, {@code
+   * @Idempotent} call, or request that the idempotency filter deduplicates, with its outcome and
+   * durations, for metrics. The listener may run on the client's threads, so it must not block. Its
+   * exceptions are logged, and never fail the call.
    */
   public TenureBuilder callListener(Consumer<CallReport> listener) {
     callListeners.add(requireNonNull(listener, "listener"));

@@ -4,8 +4,9 @@ package tenure;
  * The base class of the client's errors about keys, leases and the cluster. It does not cover
  * {@link ReceiptException}, or a closed client's {@code IllegalStateException}.
  *
- * <p>If {@link #canCommit()} is false, the failed command changed nothing in the cluster, although
- * your action may have run. If it is true, the outcome is unknown, and it is safe to repeat the
+ * <p>If {@link #canCommit()} is false, the failed command has changed nothing in the cluster,
+ * although your action may have run, and a {@link Lease} may retry its completion or release in the
+ * background. If {@code canCommit()} is true, the outcome is unknown, and it is safe to repeat the
  * command with the same attempt ID or fencing token. A {@link NotRecordedException} always means
  * that the action ran, and the client may still store its result.
  */
@@ -44,7 +45,8 @@ public abstract sealed class TenureException extends RuntimeException
 
   /**
    * Returns true if the failed command may nevertheless have taken effect in the cluster, or may
-   * still do so. Returns false if it certainly changed nothing.
+   * still do so. Returns false if it has changed nothing. In either case, a {@link Lease} may retry
+   * its completion or release in the background.
    */
   public boolean canCommit() {
     return false;

@@ -1,9 +1,10 @@
 package tenure;
 
 /**
- * Thrown if no node accepted the request before the timeout, as in an outage. The command certainly
- * had no effect, so it is safe to retry. A {@linkplain Lease#isFallback fallback lease} also throws
- * this exception if an operation needs the cluster.
+ * Thrown if no node accepted the request before the timeout, as in an outage. The command has had
+ * no effect, so it is safe to retry. A {@link Lease} may still retry its completion or release in
+ * the background. A {@linkplain Lease#isFallback fallback lease} also throws this exception if an
+ * operation needs the cluster.
  */
 public final class UnavailableException extends TenureException {
   private static final long serialVersionUID = 1;

@@ -62,7 +62,8 @@ public @interface Idempotent {
 
   /**
    * How long a duplicate call waits for the result of a first call that is still running, such as
-   * {@code 5s}, before it throws {@link tenure.InProgressException}. The default is not to wait.
+   * {@code 5s}, before it throws {@link tenure.InProgressException}. If the first call fails and
+   * frees the key, the duplicate can run the method itself. The default is not to wait.
    */
   String waitUpTo() default "";
 
@@ -72,7 +73,7 @@ public @interface Idempotent {
    * JSON codec.
    *
    * <p>A stored result is read by the bean that wrote it, so after a change, keep the old bean for
-   * one TTL.
+   * one TTL, and for as long as receipts that it wrote exist.
    */
   String codec() default "";
 

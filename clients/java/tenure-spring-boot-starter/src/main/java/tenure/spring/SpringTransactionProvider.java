@@ -13,9 +13,9 @@ import tenure.internal.sql.Transaction;
 import tenure.internal.sql.TransactionProvider;
 
 /**
- * Makes receipt transactions use Spring's transaction management, so that {@code JdbcTemplate} and
- * JPA share the receipt's connection. The class is public only for {@code ServiceLoader}; do not
- * call it.
+ * Makes receipt transactions use Spring's transaction management, so that {@code JdbcTemplate}
+ * shares the receipt's connection. So does JPA, in a {@code JpaTransactionManager}'s transaction.
+ * The class is public only for {@code ServiceLoader}; do not call it.
  */
 public final class SpringTransactionProvider implements TransactionProvider {
   /**

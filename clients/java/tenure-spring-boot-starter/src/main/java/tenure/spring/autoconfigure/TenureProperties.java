@@ -15,7 +15,8 @@ import org.springframework.util.unit.DataSize;
  * @param ca Path of a PEM file with the cluster's CA certificate. Turns on TLS, except for http://
  *     endpoints.
  * @param sslBundle Name of an SSL bundle that trusts the cluster, instead of a PEM file.
- * @param region Region of this instance, so that a nearby node serves its duplicate calls.
+ * @param region Region of this instance, so that a nearby node serves its duplicate calls. That
+ *     node must be among the endpoints.
  * @param holder Display name for this instance's leases. By default, host name and process ID.
  * @param clusterId ID of the only cluster that this instance may use.
  * @param timeout Time limit for a request to the cluster, including retries. By default, 10s.
@@ -52,7 +53,8 @@ public record TenureProperties(
    *
    * @param service Name under which all instances of this service share their keys. Setting it
    *     installs the filter.
-   * @param urlPatterns Servlet patterns of the paths to deduplicate.
+   * @param urlPatterns Servlet patterns of the paths to deduplicate. They do not restrict handlers
+   *     that have the IdempotentEndpoint annotation.
    * @param order Order of the filter in the chain. It must run after authentication.
    * @param methods HTTP methods to deduplicate. By default, POST and PATCH.
    * @param optional Whether requests without a key pass through, instead of getting 400.

@@ -36,8 +36,8 @@ public final class KafkaRedelivery {
   private final Redelivery redelivery;
 
   /**
-   * Creates the redelivery policy. {@code pause} is the delay before a Kafka record is delivered
-   * again while its key is held or the cluster is unreachable.
+   * Creates the redelivery policy. {@code pause} is the delay, from 1 millisecond to 1 minute,
+   * before a Kafka record is delivered again while its key is held or the cluster is unreachable.
    */
   public KafkaRedelivery(Duration pause) {
     if (pause.compareTo(Duration.ofMillis(1)) < 0 || pause.compareTo(Duration.ofMinutes(1)) > 0) {

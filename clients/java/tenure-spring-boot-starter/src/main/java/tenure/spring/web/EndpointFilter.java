@@ -24,9 +24,10 @@ import org.springframework.web.servlet.mvc.method.annotation.RequestMappingHandl
 import org.springframework.web.util.ServletRequestPathUtils;
 
 /**
- * A servlet filter that finds each request's Spring MVC handler, and passes the settings of its
- * {@link IdempotentEndpoint} annotation to the {@link IdempotencyFilter}. The starter installs it
- * for all paths, just before that filter.
+ * A servlet filter that finds each request's Spring MVC handler, and if that handler has an {@link
+ * IdempotentEndpoint} annotation, runs the {@link IdempotencyFilter} with the annotation's
+ * settings. The starter installs it for all paths, just before the idempotency filter, so
+ * annotations also apply outside that filter's URL patterns.
  */
 public final class EndpointFilter implements Filter, SmartInitializingSingleton {
   private static final Log LOG = LogFactory.getLog(IdempotencyFilter.class);
