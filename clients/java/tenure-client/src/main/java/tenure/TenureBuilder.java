@@ -268,10 +268,10 @@ public final class TenureBuilder {
   }
 
   /**
-   * Adds a listener that receives one report per finished {@code once} or {@code lock} call, {@code
-   * @Idempotent} call, or request that the idempotency filter deduplicates, with its outcome and
-   * durations, for metrics. The listener may run on the client's threads, so it must not block. Its
-   * exceptions are logged, and never fail the call.
+   * Adds a listener that receives one report per finished {@code once} or {@code lock} call,
+   * {@code @Idempotent} call, or request that the idempotency filter deduplicates, with its outcome
+   * and durations, for metrics. The listener may run on the client's threads, so it must not block.
+   * Its exceptions are logged, and never fail the call.
    */
   public TenureBuilder callListener(Consumer<CallReport> listener) {
     callListeners.add(requireNonNull(listener, "listener"));
