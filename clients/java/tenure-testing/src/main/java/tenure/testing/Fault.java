@@ -8,8 +8,8 @@ import tenure.Name;
 
 /**
  * A failure to inject into requests to a test cluster, with {@link TestCluster#fault}. By default a
- * fault affects only the next request, of any kind. Faults are immutable: each method returns a
- * changed copy.
+ * fault affects only the next request that reads or changes records. Faults are immutable: each
+ * method returns a changed copy.
  *
  * <p>Each command in a batch counts as a request. Losing or delaying one command affects its whole
  * batch.
@@ -42,7 +42,8 @@ public final class Fault {
   /**
    * Returns a fault that makes the cluster respond to the request with the error {@code code} of
    * the HTTP API, such as {@code no_leader}. The request is processed first only if the code leaves
-   * the outcome unknown, as {@code outcome_unknown} does.
+   * the outcome unknown, as {@code outcome_unknown} does. A code that only some operations can get,
+   * such as {@code lease_lost}, needs {@link #on(Operation)}, or {@link TestCluster#fault} throws.
    */
   public static Fault answer(String code) {
     return of(Map.of("answer", code));

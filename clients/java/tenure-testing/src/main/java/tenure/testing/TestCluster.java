@@ -86,9 +86,9 @@ public final class TestCluster implements AutoCloseable {
     }
 
     /**
-     * Attaches to a {@code tenure dev --test} that is already running at these HTTP addresses,
-     * instead of starting one. Closing the test cluster leaves that cluster running, with its
-     * records, clock and faults.
+     * Attaches to a {@code tenure dev --test} that is already running at these HTTP addresses
+     * ({@code host:port}, without a scheme), instead of starting one. Closing the test cluster
+     * leaves that cluster running, with its records, clock and faults.
      */
     public Builder running(String... endpoints) {
       running = List.of(endpoints);
@@ -275,11 +275,11 @@ public final class TestCluster implements AutoCloseable {
   }
 
   /**
-   * Sends a raw request to the cluster's HTTP API, on the first node that responds, and returns the
-   * JSON response. {@code path} is relative to {@code /v1/}. {@code body} is sent as JSON, and may
-   * be null.
+   * Sends a raw request to the cluster's HTTP API, on the first node that accepts the connection,
+   * and returns the JSON response. {@code path} is relative to {@code /v1/}. {@code body} is sent
+   * as JSON, and may be null.
    *
-   * @throws IllegalArgumentException if the cluster refuses the request
+   * @throws IllegalArgumentException if that node responds with an error
    */
   public JsonNode call(String method, String path, Object body) {
     IOException failure = null;

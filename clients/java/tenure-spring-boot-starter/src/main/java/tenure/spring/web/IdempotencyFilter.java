@@ -75,8 +75,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
   /**
    * Returns a builder for a filter that stores its responses through {@code client}. {@code
-   * service} is a name of 1 to 63 characters. All instances with that name share their idempotency
-   * keys, in any language.
+   * service} is a name of 1 to 63 characters, without a colon. All instances with that name share
+   * their idempotency keys, in any language.
    */
   public static Builder builder(Tenure client, String service) {
     return new Builder(client, service);
@@ -85,8 +85,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
   /**
    * Tells the filter that a streamed response is incomplete, although its handler will end it
    * normally. The response is then not stored, and the handler's next run sees {@code mayHaveRun()}
-   * as true. Call this method before you end the stream. It does nothing for a request that is not
-   * deduplicated.
+   * as true. If the filter has not sent any of the response yet, the client gets 500 instead. Call
+   * this method before you end the stream. It does nothing for a request that is not deduplicated.
    */
   public static void reportIncomplete(ServletRequest request) {
     if (request.getAttribute(EXCHANGE) instanceof Exchange exchange) {
@@ -555,9 +555,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets whether each deduplicated request runs in one SQL transaction that also stores its
-     * response, as a {@linkplain tenure.Receipts receipt} row. The handler's database writes then
-     * happen exactly once, even after a crash. They are rolled back if the status is 307, 308, or
-     * 400 and above. This needs a {@link #transactionManager} and the table {@code
+     * response, as a {@linkplain tenure.Receipts receipt} row. The handler's writes in that
+     * transaction then happen exactly once, even after a crash. They are rolled back if the status
+     * is 307, 308, or 400 and above. This needs a {@link #transactionManager} and the table {@code
      * tenure_receipts}. The handler must not be asynchronous or forward the request. The default is
      * false.
      */
@@ -595,8 +595,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * validation. The default is false. With JPA, leaving this setting unset logs a warning at
      * startup.
      *
-     * <p>Discarding needs Spring's own {@code JpaTransactionManager}, which the starter must watch.
-     * So turn it on with the property {@code tenure.idempotency.discard-unsaved-changes}.
+     * <p>Discarding needs a bean of Spring's own class {@code JpaTransactionManager}, which the
+     * starter instruments at startup. This method does not request that instrumentation, so turn
+     * discarding on with the property {@code tenure.idempotency.discard-unsaved-changes}.
      */
     public Builder discardUnsavedChanges(boolean discards) {
       discardUnsavedChanges = discards;

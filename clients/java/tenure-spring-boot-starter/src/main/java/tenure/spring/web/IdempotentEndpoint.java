@@ -55,8 +55,8 @@ public @interface IdempotentEndpoint {
 
   /**
    * Whether this handler runs in one SQL transaction that also stores its response, so that its
-   * database writes happen exactly once: {@code "true"} or {@code "false"}. If empty, the filter's
-   * setting applies.
+   * writes in that transaction happen exactly once: {@code "true"} or {@code "false"}. If empty,
+   * the filter's setting applies.
    */
   String receipt() default "";
 
