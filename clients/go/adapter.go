@@ -51,9 +51,9 @@ type Adapter[Tx any] struct {
 
 	// Transaction is required for every dialect. It calls f once, in a new transaction that is not
 	// nested in another. It commits if f returns nil, and rolls back after an error or a panic.
-	// [sql.LevelDefault] must leave the isolation level as the connection has it. Afterwards,
-	// statements through the Tx must fail. On MySQL it must also turn autocommit off while f runs, or
-	// a body that ignores a deadlock commits its later writes.
+	// Afterwards, statements through the Tx must fail. [sql.LevelDefault] must leave the isolation
+	// level as the connection has it. On MySQL, Transaction must also turn autocommit off while f
+	// runs, or a body that ignores a deadlock commits its later writes.
 	Transaction func(ctx context.Context, level sql.IsolationLevel, f func(Tx) error) error
 	// Query runs one statement in tx, and returns its rows. The statement uses the dialect's
 	// placeholders, and each value is a string or nil. If tx has already been committed or rolled
@@ -65,8 +65,8 @@ type Adapter[Tx any] struct {
 	Exec func(ctx context.Context, tx Tx, statement string, values ...any) (int64, error)
 	// ErrorCode is optional. It returns an error's SQLSTATE on PostgreSQL and its number on MySQL,
 	// or "". The default knows the errors of pgx, lib/pq and go-sql-driver/mysql, also when
-	// wrapped. A failed commit has an unknown outcome, unless its code is a conflict or a
-	// constraint violation.
+	// wrapped. A failed commit has an unknown outcome, unless its code means a serialization
+	// failure, a deadlock or a constraint violation.
 	ErrorCode func(error) string
 }
 

@@ -101,13 +101,16 @@ const (
 	// EventTookOver means that a call took over from a holder whose lease had expired or was
 	// abandoned.
 	EventTookOver EventKind = "took_over"
-	// EventLost means that a holder lost its lease before it had ended it.
+	// EventLost means that a holder lost its lease, could not renew it in time, or exceeded
+	// [WithMaxHold]. If no other caller has taken over, its result may still be stored.
 	EventLost EventKind = "lost"
 	// EventWaited means that a call that was allowed to wait for another holder has finished its
 	// acquire, with or without success, even if there was no other holder. [Event.Duration] is how
 	// long that took.
 	EventWaited EventKind = "waited"
-	// EventUnreplayable means that an action returned a result that its duplicates cannot get.
+	// EventUnreplayable means that duplicates cannot get an action's result, because it exceeds its
+	// scope's size limit or does not decode correctly. It is not reported if the call itself fails
+	// with [ErrTooLarge] or [ErrUnencodable].
 	EventUnreplayable EventKind = "unreplayable"
 	// EventNotRecorded means that a call returned under [WithReturnEarly], and its result then was
 	// not confirmed as stored. The action may run again.

@@ -13,7 +13,8 @@ import (
 type Payload struct {
 	// Type is a media type, or empty.
 	Type string
-	// Body is the encoded result, of at most 1 MiB. A scope may have a lower limit.
+	// Body is the encoded result, of at most 1 MiB. If a result exceeds a scope's lower limit, the
+	// call succeeds, but the cluster stores a marker instead: see [Payload.NotKept].
 	Body       []byte
 	Attributes map[string]string
 }

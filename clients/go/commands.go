@@ -38,7 +38,8 @@ type Grant struct {
 }
 
 // MayHaveRun reports whether an earlier attempt may have run the action. If so, check for its side
-// effect before you repeat it.
+// effect before you repeat it. It is false if the earlier attempt's record was released or has
+// outlived its TTL.
 func (g *Grant) MayHaveRun() bool {
 	return len(g.TookOver) > 0 || g.Resumed
 }
@@ -105,7 +106,8 @@ func (c *Client) Release(ctx context.Context, scope, key string, token uint64, o
 }
 
 // Abandon ends a lease immediately but keeps its record, so that the next holder sees MayHaveRun.
-// If the token no longer holds the record, the error matches [ErrLeaseLost].
+// In a manual scope the record waits for an operator. If the token no longer holds the record, the
+// error matches [ErrLeaseLost].
 func (c *Client) Abandon(ctx context.Context, scope, key string, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, one(scope, key), token, opts)
 	return err
@@ -124,8 +126,9 @@ func (c *Client) ExtendAll(ctx context.Context, names []Name, token uint64, leas
 	return c.byHolder(ctx, wire.OpExtend, several(names), token, append(slices.Clip(opts), WithLease(lease)))
 }
 
-// CompleteAll stores the same result in all the named records. If the token has lost one of them,
-// nothing changes, and the error matches [ErrLeaseLost].
+// CompleteAll stores the same result in all the named records, and ends their leases. A record that
+// this token has already completed keeps its first result. If the token has lost one of the
+// records, nothing changes, and the error matches [ErrLeaseLost].
 func (c *Client) CompleteAll(ctx context.Context, names []Name, token uint64, result *Payload, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpComplete, withPayload(several(names), result), token, opts)
 	return err
@@ -139,8 +142,8 @@ func (c *Client) ReleaseAll(ctx context.Context, names []Name, token uint64, opt
 }
 
 // AbandonAll ends the leases of several records immediately but keeps the records, so that their
-// next holders see MayHaveRun. If the token no longer holds one of them, nothing changes, and the
-// error matches [ErrLeaseLost].
+// next holders see MayHaveRun. In a manual scope a record waits for an operator. If the token no
+// longer holds one of the records, nothing changes, and the error matches [ErrLeaseLost].
 func (c *Client) AbandonAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, several(names), token, opts)
 	return err
@@ -186,9 +189,9 @@ type Waited struct {
 	Payload *Payload
 }
 
-// Wait waits up to d until a record is complete or absent, or its lease has expired. It does not
-// acquire the record. If the record is still held after d, the error is nil and the Outcome is
-// "timeout".
+// Wait waits until a record is complete or absent, or its lease has expired. It does not acquire
+// the record. If the record is still held after d, which must be at most 24 h, the error is nil and
+// the Outcome is "timeout".
 func (c *Client) Wait(ctx context.Context, scope, key string, d time.Duration, opts ...Option) (Waited, error) {
 	o, err := c.options(append(slices.Clip(opts), WithWait(d)))
 	if err != nil {
@@ -203,8 +206,9 @@ func (c *Client) Wait(ctx context.Context, scope, key string, d time.Duration, o
 	return Waited{a.Outcome, (*Payload)(a.Payload)}, nil
 }
 
-// Purge deletes up to limit records whose TTL has ended, and reports whether more remain. The
-// cluster also purges automatically. The client does not retry a purge whose outcome is unknown.
+// Purge deletes up to limit records whose TTL has ended, and reports whether more remain. The limit
+// must be 1 to 10,000. The cluster also purges automatically. The client does not retry a purge
+// whose outcome is unknown.
 func (c *Client) Purge(ctx context.Context, limit int, opts ...Option) (deleted int, more bool, err error) {
 	o, err := c.options(opts)
 	if err != nil {

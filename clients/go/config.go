@@ -21,8 +21,8 @@ import (
 // Config says how a [Client] reaches its cluster. The zero value reads the endpoints and
 // credentials from the TENURE_ environment variables.
 type Config struct {
-	// Endpoints are the HTTP or RPC addresses of some nodes, as host:port, or the URL of a gateway.
-	// The default is the comma-separated list in TENURE_ENDPOINTS.
+	// Endpoints are the HTTP or RPC addresses of some nodes, as host:port, or the URL of a gateway,
+	// without a path. The default is the comma-separated list in TENURE_ENDPOINTS.
 	Endpoints []string
 	// Region is the client's region. Calls prefer the nearest endpoint in this region, which can
 	// serve duplicates without a round trip to the leader. The default is TENURE_REGION.
@@ -62,12 +62,13 @@ type Config struct {
 	// 10 s.
 	Timeout time.Duration
 	// SendTimeout is how long the client waits for a node's response before it tries another node.
-	// The default is 4 s.
+	// It does not count a wait for another holder. The default is 4 s.
 	SendTimeout time.Duration
 	// DialTimeout is the time limit for connecting to a node. The default is 1 s.
 	DialTimeout time.Duration
-	// RecordWithin is how long the client keeps trying to store a result, even after its call has
-	// returned. The default is 5 min.
+	// RecordWithin is how long the client keeps trying to store the result of an action or a
+	// [Lease], even after the call has returned. It does not apply to [Client.Complete] or
+	// [Client.CompleteAll]. The default is 5 min.
 	RecordWithin time.Duration
 
 	// Observe is an optional callback for metrics. It is called with each [Event], from many
@@ -81,9 +82,12 @@ type Config struct {
 	Logger *slog.Logger
 
 	// StrictResults makes [Once], [OnceMany] and [OnceTogether] report [ErrUnencodable] if a result
-	// encodes but does not decode to the same value. The record is then completed without a result.
-	// By default the call succeeds, with a warning and an [EventUnreplayable] if duplicates cannot
-	// get the result. With a codec other than [JSON], the only check is that decoding succeeds.
+	// encodes but does not decode to the same value. The record is still completed, and duplicates
+	// get [ErrNotKept]. By default the call succeeds, with a warning and an [EventUnreplayable] if
+	// duplicates cannot get the result.
+	//
+	// Values in an interface, such as those of a map[string]any, are not compared. With a codec
+	// other than [JSON], the only check is that decoding succeeds.
 	StrictResults bool
 
 	// CloseTimeout is how long [Client.Shutdown] waits in total for running [Client.Lock]

@@ -15,9 +15,10 @@ type Database struct {
 	Dialect Dialect
 }
 
-// Transaction runs body in a transaction of database/sql, and commits its result there as a
-// receipt. If the lease's record already has a receipt for this step, body does not run, and that
-// result is returned. [Transact] describes the options and errors.
+// Transaction runs body in a transaction of database/sql, and commits its result there as a receipt
+// row. If an earlier attempt left that receipt, body does not run, and the stored result is
+// returned. To commit several transactions under one lease, name each with [WithStep]. [Transact]
+// describes the options and errors.
 func Transaction[T any](ctx context.Context, lease *Lease, db Database, body func(ctx context.Context, tx *sql.Tx) (T, error), opts ...Option) (T, error) {
 	return Transact(ctx, lease, db.Adapter(), body, opts...)
 }
