@@ -27,7 +27,7 @@ var (
 	// ErrLeaseLost means that the caller no longer holds the lease, or cannot be sure that it does.
 	// [LeaseLostError] has the reason.
 	ErrLeaseLost = errors.New("tenure: lease lost")
-	// ErrTooLarge means that a result exceeds the size limit. [TooLargeError] has the sizes.
+	// ErrTooLarge means that a result was refused for its size. [TooLargeError] has the sizes.
 	ErrTooLarge = errors.New("tenure: the payload is too large")
 	// ErrUnknown means that a command may have committed, or may still commit. [UnknownError] has
 	// the details.
@@ -42,8 +42,8 @@ var (
 	// ErrClosed means that the client was closed, and refuses new acquires.
 	ErrClosed = errors.New("tenure: the client is closed")
 	// ErrUnencodable means that the action ran, but the codec cannot encode its result or, with
-	// [Config.StrictResults], cannot read it back. The client then completes the record without a
-	// result, so that duplicates get [ErrNotKept].
+	// [Config.StrictResults], cannot read it back. The client then completes the record with a
+	// marker instead, so that duplicates get [ErrNotKept].
 	ErrUnencodable = errors.New("it cannot be serialized")
 	// ErrNotKept means that the action ran in an earlier call, but its result was not stored, for
 	// example because it was too large or could not be encoded.
@@ -80,8 +80,8 @@ type RefusedError struct {
 	Field string
 	// Verb is the permission that the credential lacks, if Code is "permission_denied".
 	Verb string
-	// Position is the index of the affected record, in a call for several records such as
-	// [Client.AcquireAll].
+	// Position is the index of a completed record among the names passed to [Client.AcquireAll] or
+	// [Client.LeaseAll], if Code is "partly_complete". Otherwise it is 0.
 	Position int
 	// RetryAfter is how long to wait before a retry, or 0 if the response body gave no time.
 	RetryAfter time.Duration
@@ -117,8 +117,8 @@ type InProgressError struct {
 	// FingerprintDiffers means that this call and the current holder both have fingerprints (request
 	// hashes), and these differ.
 	FingerprintDiffers bool
-	// Position is the index of the affected record, in a call for several records such as
-	// [Client.AcquireAll].
+	// Position is the index of the affected record among the names passed to [Client.AcquireAll] or
+	// [Client.LeaseAll]. It is 0 for other calls, including [OnceMany].
 	Position int
 }
 
@@ -139,7 +139,8 @@ func (e *InProgressError) Is(target error) bool { return target == ErrInProgress
 type AlreadyCompleteError struct {
 	// Token is the fencing token of the holder that completed the record.
 	Token uint64
-	// Payload is the stored result, or nil if the record has no result.
+	// Payload is the stored result, or nil if the record has no result. If the result could not be
+	// stored, Payload is a marker instead: see [Payload.NotKept].
 	Payload            *Payload
 	Completed, Expires ClusterTime
 
@@ -161,8 +162,8 @@ func (e *AlreadyCompleteError) Decode(v any) error {
 // fingerprint (request hash).
 type FingerprintMismatchError struct {
 	Stored, Received string
-	// Position is the index of the affected record, in a call for several records such as
-	// [Client.AcquireAll].
+	// Position is the index of the affected record among the names passed to [Client.AcquireAll] or
+	// [Client.LeaseAll]. It is 0 for other calls, including [OnceMany].
 	Position int
 }
 
@@ -186,8 +187,8 @@ type LeaseLostError struct {
 	// CurrentToken is the record's fencing token, which may be the caller's own, or 0 if it is
 	// unknown.
 	CurrentToken uint64
-	// Position is the index of the affected record, in a call for several records such as
-	// [Client.CompleteAll].
+	// Position is the index of the affected record among the names passed to a call such as
+	// [Client.CompleteAll]. It is 0 for calls that take no []Name, including [OnceMany].
 	Position int
 }
 
@@ -201,9 +202,10 @@ func (e *LeaseLostError) Error() string {
 // Is makes [errors.Is] match this error with [ErrLeaseLost].
 func (e *LeaseLostError) Is(target error) bool { return target == ErrLeaseLost }
 
-// A TooLargeError means that a result exceeds the size limit. After a Complete call, the lease is
+// A TooLargeError means that a result was refused for its size. After a Complete call, the lease is
 // still held, so you can retry with a smaller result. [OnceMany] and [OnceTogether] instead
-// complete the record without a result.
+// complete the record with a marker, so that duplicates get [ErrNotKept]. A result that exceeds
+// only its scope's limit is replaced by that marker without an error.
 type TooLargeError struct {
 	// Size and Limit are the payload's size and the maximum, in bytes. Limit is 0 if a gateway
 	// refused the request without naming its limit.
@@ -245,8 +247,8 @@ func (e *UnknownError) Unwrap() error { return e.Err }
 //   - [ErrLeaseLost]: the client does not retry. Another holder may run the action again.
 //   - [ErrUnencodable]: the client stores a marker instead, so that duplicates get [ErrNotKept].
 //   - [ErrTooLarge]: duplicates get [ErrNotKept], unless Lease.Complete stores a smaller result
-//     before the lease is closed. Once closes it after one more lease duration, or when the client
-//     is closed.
+//     before the lease is closed. [Once] closes it after one more lease duration, or when the
+//     client is closed.
 //   - [ErrInvalidArgument]: the client does not retry this result.
 //   - Any other: the client keeps the lease alive and retries for [Config.RecordWithin].
 type NotRecordedError struct {

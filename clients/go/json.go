@@ -24,7 +24,8 @@ import (
 //     top-level object into a struct that has none of its fields.
 //   - A number in an interface value comes back as a [json.Number].
 //
-// struct{} stands for no result, as nil does. It is stored as null, and reads any kept result.
+// struct{} stands for no result, as nil does. It is stored as null. Decoding into a struct{}
+// ignores the stored value.
 var JSON Codec = jsonCodec{}
 
 const jsonType = "application/json"

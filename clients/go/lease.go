@@ -69,7 +69,8 @@ func (c *Client) Lease(ctx context.Context, scope, key string, opts ...Option) (
 
 // LeaseAll atomically acquires up to 16 records, either all of them or none, and keeps their lease
 // alive with heartbeats. A positive [WithWait] is an error. The caller must end the lease, which
-// applies to all its records.
+// applies to all its records. If only some of the records are complete, or they were completed by
+// different holders, the error is a [RefusedError] with the code "partly_complete".
 func (c *Client) LeaseAll(ctx context.Context, names []Name, opts ...Option) (*Lease, error) {
 	o, err := c.options(opts)
 	if err != nil {
@@ -171,8 +172,9 @@ func firstName(records *wire.Command) Name {
 // every holder, so you can use it as the idempotency key for a service that the action calls.
 func (l *Lease) Name() Name { return firstName(&l.records) }
 
-// Token returns the fencing token, which increases with every grant. Pass it to the system that you
-// write to, so that the system can reject a token smaller than one it has seen.
+// Token returns the fencing token, which increases with each new holder. Pass it to the system that
+// you write to, so that the system can reject a token smaller than one it has seen. A lease that is
+// resumed with [WithAttempt] keeps its token.
 func (l *Lease) Token() uint64 { return l.grant.Token }
 
 // Grant returns the cluster's response that granted the lease, which lists the previous holders
@@ -210,7 +212,8 @@ func (l *Lease) Keep() {
 }
 
 // Release ends the lease by deleting its record, even if an earlier attempt may have run, and stops
-// trying to store a pending result. The next caller runs the action as a first attempt.
+// trying to store a pending result. The next caller runs the action as a first attempt. If the
+// record is already complete or was taken over, it stays, and the error matches [ErrLeaseLost].
 //
 // It also works with a context that has already ended. If ctx ends during the call, or the cluster
 // does not answer in time, the release continues in the background. With [WithAttempt], the call
@@ -264,7 +267,7 @@ func (l *Lease) Close() error {
 // whether the lease is released ([Release]), abandoned ([Abandon]) or left to expire ([Keep]). The
 // first matching row applies:
 //
-//	[ErrUnsure], Keep was called, or heartbeats failed     Keep
+//	[ErrUnsure], Keep was called, or not renewed in time   Keep
 //	any, after the time of [WithMaxHold]                   Abandon; Keep for an error with WithOnError(Keep)
 //	nil                                                    Release
 //	[ErrNotBegun]                                          Release; Abandon if MayHaveRun
@@ -275,9 +278,9 @@ func (l *Lease) Close() error {
 // If a [Transaction] has written or found a receipt, the lease is abandoned instead of released.
 //
 // End does nothing after Complete, Release or an earlier End, with one exception: if Complete's
-// result was refused as too large or invalid, End completes the record without a result. In an
-// outage, the client keeps retrying in the background for up to the rest of the lease, except with
-// [WithAttempt].
+// result was refused as too large or invalid, End completes the record with a marker, so that
+// duplicates get [ErrNotKept]. In an outage, the client retries a release or an abandon in the
+// background for up to the rest of the lease, except with [WithAttempt].
 func (l *Lease) End(err error) { l.end(err) }
 
 // end returns a [LeaseLostError] if only the ending has found out that the lease was lost.

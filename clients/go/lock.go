@@ -28,7 +28,8 @@ func (l *Lock) Token() uint64 { return l.lease.Token() }
 // than [WithLimit]. It is always 0 for a mutex.
 func (l *Lock) Slot() int { return l.lease.slot }
 
-// MayHaveRun reports whether the previous holder may have stopped without releasing the lock.
+// MayHaveRun reports whether the previous holder may have stopped without releasing the lock. It is
+// false if that holder's record has outlived its TTL, by default 24 h from its acquire.
 func (l *Lock) MayHaveRun() bool { return l.lease.MayHaveRun() }
 
 // Err returns a [LeaseLostError] if the lock is known to be lost, may have expired, or was

@@ -9,7 +9,7 @@ import (
 
 // Covers reports whether the middleware handles a request: its method is in [Options.Methods], and
 // its path is not in [Options.Exclude]. A request without a key is covered too, and gets 400. With
-// [Options.Optional], such a request is not covered. Other requests go straight to the handler.
+// [Options.Optional], such a request is not covered. Uncovered requests go straight to the handler.
 // Covers does not look up the principal (the authenticated user), so it ignores
 // [Options.AllowAnonymous].
 func (m *Middleware) Covers(r *http.Request) bool {

@@ -202,7 +202,8 @@ func New(client *tenure.Client, service string, principal func(*http.Request) st
 }
 
 // Name returns the scope and key of the record that stores the response to an Idempotency-Key of
-// principal, the authenticated user or tenant. Use them to look up the record.
+// principal, the authenticated user or tenant. Use them to look up the record. Pass key without the
+// double quotes and escapes that the header may have.
 func (m *Middleware) Name(principal, key string) tenure.Name {
 	return tenure.Name{Scope: fmt.Sprintf("%s.%x", m.service, sha256.Sum256([]byte(principal))), Key: key}
 }

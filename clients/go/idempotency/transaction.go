@@ -10,7 +10,8 @@ import (
 
 // Transact runs body in a transaction of any database library. If ctx belongs to a request with a
 // lease, the transaction has a receipt (the row that records a committed transaction), as in
-// [tenure.Transact]. Otherwise it is an ordinary transaction. So one handler serves requests with
+// [tenure.Transact]: if an earlier attempt has committed, body does not run, and the stored result
+// is returned. Without a lease, it is an ordinary transaction. So one handler serves requests with
 // and without a key, and runs in unit tests.
 //
 // The body must not end tx. Name each further transaction of a request with [tenure.WithStep].
@@ -24,9 +25,9 @@ func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(c
 // Transaction runs body in a transaction of database/sql: with a receipt (the row that records a
 // committed transaction) if ctx belongs to a request with a lease, and otherwise an ordinary one.
 // If the receipt already exists, body does not run, and the stored result is returned. The
-// transaction commits unless body fails or panics, or the receipt cannot store its result. The body
-// may also call [Tx.Commit] and [Tx.Rollback]. Name each further transaction of a request with
-// [tenure.WithStep].
+// transaction is rolled back if body fails or panics, ctx ends, or the receipt cannot store its
+// result. The body may also call [Tx.Commit] and [Tx.Rollback]. Name each further transaction of a
+// request with [tenure.WithStep].
 //
 // A call on the same pool with the body's context becomes a savepoint, and ignores its options.
 func Transaction[T any](ctx context.Context, db tenure.Database, body func(ctx context.Context, tx *Tx) (T, error), opts ...tenure.Option) (T, error) {
