@@ -26,7 +26,8 @@ const (
 	Replayed Status = "replayed"
 	// InProgress means that another caller holds the item's lease, or has an open transaction on
 	// its receipt, or that the item repeats the key of an earlier item whose result is not stored
-	// yet. Deliver the item again later.
+	// yet. Deliver the item again later. If [InProgressError.Expired] is set, an operator must
+	// resolve the lease first.
 	InProgress Status = "in_progress"
 	// Failed means that the item's action returned an error or never started, or that
 	// [Lease.ReceiptErr] prevented its completion.
@@ -63,8 +64,8 @@ func (all Outcomes[T]) Committable() int {
 // item, and the error of the first item that is not done.
 //
 // Later items still run after an item fails or is held by another caller. To stop them after an
-// action fails, cancel ctx in that action. An item fails without running if its lease is lost, or
-// ctx has ended, before its turn.
+// action fails, cancel ctx in that action. Leases are acquired ahead of the actions, so an item
+// fails without running if its lease is lost, or ctx has ended, before its turn.
 //
 // The actions run on the caller's goroutine, and with [WithConcurrency] also on others. A panic in
 // any action stops the call, and is propagated to the caller.
@@ -147,10 +148,11 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 }
 
 // OnceTogether calls one action, such as a bulk insert, with the items whose keys are neither
-// complete nor held by another caller. The action returns one result per item, in order, or nil to
-// store no results. Its context is cancelled when any of the leases is lost. If the action fails,
-// the leases are abandoned, so their next holders see MayHaveRun. After [Unsure] or [Lease.Keep], a
-// lease is left to expire instead. OnceTogether never waits for another holder.
+// complete nor held by another caller. Of several items with the same key, it gets only the first.
+// The action returns one result per item that it got, in order, or nil to store no results. Its
+// context is cancelled when any of the leases is lost. If the action fails, the leases are
+// abandoned, so their next holders see MayHaveRun. After [Unsure] or [Lease.Keep], a lease is left
+// to expire instead. OnceTogether never waits for another holder.
 func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, []Item, []*Lease) ([]T, error), opts ...Option) (Outcomes[T], error) {
 	// Two callers that each hold a part of the items would wait for each other.
 	m := plan[T](c, scope, items, key, append(slices.Clip(opts), WithWait(0)))

@@ -11,8 +11,8 @@ import (
 const forever = defaults.TTLMax
 
 // An Option configures one call. A call ignores most options that do not apply to it, but refuses
-// an unsupported [WithLimit] or [WithAttempt], and [WithWait] in [Client.AcquireAll] or
-// [Client.LeaseAll]. Durations have a resolution of one millisecond.
+// an unsupported [WithLimit], and [WithWait] in [Client.AcquireAll] or [Client.LeaseAll].
+// [WithAttempt] lists the calls that refuse it. Durations have a resolution of one millisecond.
 type Option func(*options)
 
 type options struct {
@@ -84,8 +84,8 @@ func WithLimit(n int) Option { return func(o *options) { o.limit = n } }
 func WithHolder(name string) Option { return func(o *options) { o.holder = name } }
 
 // WithNotAfter sets a deadline in cluster time for a low-level command, such as [Client.Complete].
-// If the cluster processes the command after t, it refuses it with the code "too_late". Reads and
-// [Client.Withdraw] ignore this option.
+// If the cluster processes the command after t, it refuses it with the code "too_late". Reads,
+// [Client.Withdraw], and calls that manage a lease, such as [Once], ignore this option.
 func WithNotAfter(t ClusterTime) Option { return func(o *options) { o.notAfter = t } }
 
 // WithOnError sets whether the lease is released, abandoned or left to expire if the action returns
@@ -98,7 +98,8 @@ func WithOnError(ending Ending) Option { return func(o *options) { o.onError = e
 func WithCodec(codec Codec) Option { return func(o *options) { o.codec = codec } }
 
 // WithStrictResults turns on [Config.StrictResults] for one call of [Once], [OnceMany] or
-// [OnceTogether]: a result that does not decode to the same value is then an error.
+// [OnceTogether]: a result that does not decode to the same value is then an [ErrUnencodable]. The
+// record is still completed, and duplicates get [ErrNotKept].
 func WithStrictResults() Option { return func(o *options) { o.isStrict = true } }
 
 // WithReturnEarly lets [Once] return before its result is stored, which saves one round trip. A
@@ -119,7 +120,8 @@ func WithStaleRead() Option { return func(o *options) { o.stale = true } }
 func WithConcurrency(n int) Option { return func(o *options) { o.concurrency = n } }
 
 // WithFingerprints sets a function that returns the hash of the item at each index, for [OnceMany]
-// and [OnceTogether]. An item fails if its key was completed with a different hash.
+// and [OnceTogether]. An item fails if its key was completed with a different hash, or if the first
+// item with that key in this call has a different hash.
 func WithFingerprints(of func(index int) (string, error)) Option {
 	return func(o *options) { o.fingerprintOf = of }
 }

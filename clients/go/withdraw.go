@@ -15,9 +15,9 @@ import (
 // client cleans up, but must never end a lease that a program has resumed with the attempt's ID.
 
 // Withdraw ends the lease that an attempt holds, if any, and removes the attempt from the record's
-// queue. It never acquires. Use it after an [UnknownError] if you will not resume that attempt. An
-// acquire that is delayed in the network can still be granted afterwards. Withdraw needs cluster
-// version 8.
+// queue. It never acquires. Use it after an [UnknownError] if you will not resume that attempt and
+// its action has not started: the next holder may not see MayHaveRun. An acquire that is delayed in
+// the network can still be granted afterwards. Withdraw needs cluster version 8.
 func (c *Client) Withdraw(ctx context.Context, scope, key, attempt string, opts ...Option) error {
 	o, err := c.options(opts)
 	if err != nil {

@@ -8,9 +8,10 @@ const day = 24 * time.Hour
 // from whole seconds, where the ticks of cron are.
 const earlyMax = 500 * time.Millisecond
 
-// WithPeriod tells a [Locker] the interval between its jobs' scheduled runs. A late run then does
-// not make the next period skip its run, unless it lasts through that whole period. Periods count
-// from the Unix epoch (midnight UTC on 1 January 1970), unless you set [WithOrigin].
+// WithPeriod tells a [Locker] the interval between its jobs' scheduled runs. After a job has
+// finished, its other ticks in that period are skipped. A late run does not make the next period
+// skip its run, unless it lasts through that whole period. Periods count from the Unix epoch
+// (midnight UTC on 1 January 1970), unless you set [WithOrigin].
 func WithPeriod(d time.Duration) Option {
 	return func(o *options) { o.period = &d }
 }

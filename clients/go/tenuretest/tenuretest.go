@@ -156,7 +156,8 @@ var (
 )
 
 // Refuse returns a fault that responds with an error code of the HTTP API, such as "no_leader". If
-// the code leaves the outcome unknown, as "outcome_unknown" does, the request is executed first.
+// the code leaves the outcome unknown, as "outcome_unknown" does, the request is executed first. A
+// code that only some operations can return, such as "lease_lost", needs one of them in [On.Op].
 func Refuse(code string) Fault { return Fault{object{"answer": code}} }
 
 // Delay returns a fault that delays the request by d of cluster time.
@@ -185,7 +186,8 @@ type On struct {
 }
 
 // Inject injects a fault into the requests that match on. The returned function reports how often
-// it has fired. If several faults match a request, all count it, but only the first applies.
+// it has fired. If several faults match a request, only the first applies, and the others wait for
+// later requests.
 func (c *Cluster) Inject(fault Fault, on On) (fired func() int) {
 	c.t.Helper()
 	var added struct{ ID int }
@@ -209,19 +211,19 @@ func (c *Cluster) Heal() {
 	c.call("DELETE", "test/faults", nil, nil)
 }
 
-// CrashLeader simulates a power failure of the leader. The node restarts after d, and loses its
-// unsynced writes. CrashLeader returns without waiting for a new leader or the recovery, and fails
-// the test if d exceeds 10 min or the cluster has fewer than 3 [Nodes].
+// CrashLeader simulates a power failure of the leader. The node restarts after d of real time, and
+// loses its unsynced writes. CrashLeader returns without waiting for a new leader or the recovery,
+// and fails the test if d exceeds 10 min or the cluster has fewer than 3 [Nodes].
 func (c *Cluster) CrashLeader(d time.Duration) { c.t.Helper(); c.leader("crash", d) }
 
-// IsolateLeader cuts the leader off from the other nodes for d. IsolateLeader returns without
-// waiting for a new leader or the recovery, and fails the test if d exceeds 10 min or the cluster
-// has fewer than 3 [Nodes].
+// IsolateLeader cuts the leader off from the other nodes for d of real time. IsolateLeader returns
+// without waiting for a new leader or the recovery, and fails the test if d exceeds 10 min or the
+// cluster has fewer than 3 [Nodes].
 func (c *Cluster) IsolateLeader(d time.Duration) { c.t.Helper(); c.leader("isolate", d) }
 
-// PauseLeader freezes the leader for d, like a suspended process. PauseLeader returns without
-// waiting for a new leader or the recovery, and fails the test if d exceeds 10 min or the cluster
-// has fewer than 3 [Nodes].
+// PauseLeader freezes the leader for d of real time, like a suspended process. PauseLeader returns
+// without waiting for a new leader or the recovery, and fails the test if d exceeds 10 min or the
+// cluster has fewer than 3 [Nodes].
 func (c *Cluster) PauseLeader(d time.Duration) { c.t.Helper(); c.leader("pause", d) }
 
 func (c *Cluster) leader(do string, d time.Duration) {
