@@ -9,7 +9,8 @@ import { toJson } from "./json.js";
 
 /**
  * The position in the Raft log, and the cluster time, at which a command or a read was decided.
- * `slot` is the command's index in its log entry, or null for a read.
+ * `slot` is the command's index in its log entry, or null if the response needed no entry, as for a
+ * read or most duplicates.
  */
 export interface At {
   readonly index: number;
@@ -24,8 +25,9 @@ export interface At {
 }
 
 /**
- * A result as the cluster stores it: a body, a media type and attributes. A record without a result
- * has `null` instead, which differs from an empty body.
+ * A result as the cluster stores it: a body, a media type and attributes. A record completed
+ * without a payload has `null` instead, which differs from an empty body. A result that was too
+ * large or not serializable leaves an empty body of the type `application/vnd.tenure.no-result`.
  */
 export interface Payload {
   readonly body: Uint8Array;
@@ -68,7 +70,10 @@ export interface Acquired {
   readonly token: number;
   readonly leaseUntilMs: number;
   readonly ttlUntilMs: number;
-  /** Whether an acquire with the same attempt ID already held this lease. */
+  /**
+   * Whether an acquire with the same attempt ID already held this lease. If true, the action may
+   * have run, and `tookOver` is null even if that acquire was a takeover.
+   */
   readonly resumed: boolean;
   readonly tookOver: TookOver | null;
   readonly attempt: string;
@@ -77,7 +82,8 @@ export interface Acquired {
 
 /**
  * The response to an acquire of a record that an earlier call has completed. `payload` is the
- * stored result, or null if there is none.
+ * stored result, a marker for a dropped result (see {@link Payload}), or null if the holder gave
+ * none.
  */
 export interface Replay {
   readonly outcome: "replay";
@@ -98,16 +104,16 @@ export interface InProgress {
   /** Whether both requests have fingerprints (request hashes), and these differ. */
   readonly fingerprintDiffers: boolean;
   /**
-   * Set only if the lease has expired in a manual scope. No other caller can take over until an
-   * operator resolves the record.
+   * Set only if the lease has expired or was abandoned in a scope whose takeover policy is manual.
+   * No other caller can take over until an operator resolves the record.
    */
   readonly expired?: true;
   readonly at: At;
 }
 
 /**
- * The response to a successful complete: the result is stored. The outcome "already_complete" means
- * that the record was already completed with this token, and keeps its first result.
+ * The response to a successful complete: the record is complete. The outcome "already_complete"
+ * means that the record was already completed with this token, and keeps its first result.
  */
 export interface Completed {
   readonly outcome: "completed" | "already_complete";
@@ -164,7 +170,10 @@ export interface RecordInProgress {
   readonly at: At;
 }
 
-/** A completed record. `payload` is its stored result, or null if there is none. */
+/**
+ * A completed record. `payload` is its stored result, a marker for a dropped result (see
+ * {@link Payload}), or null if the holder gave none.
+ */
 export interface RecordComplete {
   readonly state: "complete";
   readonly token: number;

@@ -380,8 +380,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Sends up to 128 commands in one request. The batch is not atomic: it returns a response or an
-   * error for each command, in order.
+   * Sends up to 128 commands in one request, with at most 1 MiB of payloads in total. The batch is
+   * not atomic: it returns a response or an error for each command, in order. It throws if the
+   * whole request fails.
    */
   async batch(
     commands: readonly Command[],
@@ -392,8 +393,8 @@ export class Client implements AsyncDisposable {
 
   /**
    * Waits until pending results are stored, or the client has stopped retrying them. Call it before
-   * the process exits. With `timeoutMs`, results that are still pending after that time are
-   * dropped. It does not wait for running `once` actions. It cancels {@link holders} and waiting
+   * the process exits. With `timeoutMs`, it gives up after that time, and pending results may be
+   * lost. It does not wait for running `once` actions. It cancels {@link holders} and waiting
    * {@link lock} calls, including later ones: see the client's `closeTimeoutMs`.
    */
   async close(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<void> {

@@ -62,9 +62,10 @@ export interface CallOptions {
    */
   readonly timeoutMs?: number | undefined;
   /**
-   * Cancels the call, which then rejects with the signal's reason. An acquire that was already sent
-   * is withdrawn in the background, unless you passed its `attempt`. A complete, a release or an
-   * abandon is still delivered, and an action that has started is not stopped.
+   * Cancels the call, unless its action has started. The call rejects with the signal's reason;
+   * `onceMany` and `onceTogether` instead report the cancelled items as "failed". An acquire that
+   * was already sent is withdrawn in the background, unless you passed its `attempt`. The methods
+   * `complete`, `release` and `abandon` still deliver their commands.
    */
   readonly signal?: AbortSignal | undefined;
 }

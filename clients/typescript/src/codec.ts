@@ -25,9 +25,9 @@ export interface Codec {
    */
   encode(value: unknown): Payload | null;
   /**
-   * Deserializes a stored result. `payload` is null if the record has no result. Throw if the
-   * payload cannot be decoded: `once` then throws `NoResult`, except that for a null payload its
-   * result is undefined.
+   * Deserializes a stored result. `payload` is null if the record was completed without one. Throw
+   * if the payload cannot be decoded: `once` then throws `NoResult`, except that for a null payload
+   * its result is undefined.
    */
   decode(payload: Payload | null): unknown;
 }

@@ -12,7 +12,10 @@ import type { Payload, Replay } from "./answers.js";
 /** The base class of this package's error classes, except `Unsure`, which your action throws. */
 export class TenureError extends Error {
   override readonly name: string = "TenureError";
-  /** Whether the write may have committed, or may still commit. */
+  /**
+   * Whether the failed write may have committed, or may still commit. After {@link NotRecorded}, a
+   * background retry can store the result even if this is false.
+   */
   readonly canCommit: boolean = false;
 }
 
@@ -75,15 +78,16 @@ export class Refused extends TenureError {
 }
 
 /**
- * The cluster's disk is almost full. Acquires, heartbeats and completes fail until space is freed.
- * Reads, releases and purges still work.
+ * The cluster's disk is almost full. New leases, heartbeats and completes fail until space is
+ * freed. Duplicates still get stored results, and reads, releases, abandons and purges still work.
  */
 export class StorageFull extends TenureError {
   override readonly name = "StorageFull";
 }
 
 /**
- * The payload is over the limit (1 MiB). The lease is still held: complete with a smaller one.
+ * The payload, or the sum of a batch's payloads, is over the limit (1 MiB). The lease has not been
+ * ended: complete with a smaller payload, or split the batch.
  *
  * After a gateway's 413, `size` is that of the request, and `limit` only an upper bound.
  */
@@ -98,7 +102,11 @@ export class PayloadTooLarge extends TenureError {
   }
 }
 
-/** The key was already used for a request with a different fingerprint (request hash). */
+/**
+ * The key was already used for a request with a different fingerprint (request hash). The cluster
+ * checks this when the record is complete, or when an attempt resumes its own lease, but not on a
+ * takeover.
+ */
 export class FingerprintMismatch extends TenureError {
   override readonly name = "FingerprintMismatch";
 
@@ -110,7 +118,10 @@ export class FingerprintMismatch extends TenureError {
   }
 }
 
-/** The command was processed after its deadline, `notAfterMs`, and changed nothing. */
+/**
+ * The command was processed after its deadline, and changed nothing. The deadline is the
+ * `notAfterMs` of a command in `client.batch`, in cluster time.
+ */
 export class TooLate extends TenureError {
   override readonly name = "TooLate";
 }
@@ -121,7 +132,7 @@ export class TooLate extends TenureError {
  * From the cluster, `reason` is "absent" (the record was deleted), "stolen" (taken over or
  * abandoned) or "completed". A {@link Lease} also reports "expired" if no heartbeat succeeded in
  * time, "max_hold" after `maxHoldMs`, and "completed", "released" or "abandoned" once the holder
- * itself ends the lease. `currentToken` is the token that took over or completed the record, or
+ * itself ends the lease. `currentToken` is the record's token, which may be the caller's own, or
  * null if none is known.
  */
 export class LeaseLost extends TenureError {
@@ -177,8 +188,8 @@ export class OutcomeUnknown extends TenureError {
  * Another attempt still holds the record after the wait. The action did not run here. A receipt
  * transaction also throws this error if another open transaction has locked its receipt.
  *
- * `expired` says that its lease has ended in a manual scope. Nobody takes over until an operator
- * acts.
+ * `expired` says that the holder's lease has ended in a scope whose takeover policy is manual.
+ * Nobody takes over until an operator acts.
  */
 export class AlreadyInProgress extends TenureError {
   override readonly name = "AlreadyInProgress";
@@ -251,10 +262,11 @@ export class NotRecorded extends TenureError {
 }
 
 /**
- * The action ran, but its result exceeds the size limit. For one more lease duration, you can store
- * a smaller result with `client.complete` and `token`. The option `shrink` of `once` does that for
- * you. After that time, or when the client is closed, the record is completed without a result, and
- * duplicates get {@link NoResult}. `onceMany` and `onceTogether` complete it that way immediately.
+ * The action ran, but its result exceeds 1 MiB or a gateway's size limit. For one more lease
+ * duration, you can store a smaller result with `client.complete` and `token`. The option `shrink`
+ * of `once` does that for you. After that time, or when the client is closed, the record is
+ * completed without a result, and duplicates get {@link NoResult}. `onceMany` and `onceTogether`
+ * complete it that way immediately.
  */
 export class ResultTooLarge extends NotRecorded {
   override readonly name = "ResultTooLarge";
@@ -286,8 +298,8 @@ export class ResultNotSerializable extends NotRecorded {
 /**
  * The action ran before, but its result is not available. Do not run it again.
  *
- * If `notKept` is true, the result was too large or could not be serialized. Else the codec cannot
- * decode `payload`.
+ * If `notKept` is true, the result was not stored, usually because it was too large or could not be
+ * serialized. Otherwise the codec cannot decode `payload`.
  */
 export class NoResult extends TenureError {
   override readonly name = "NoResult";

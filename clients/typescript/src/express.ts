@@ -81,7 +81,8 @@ export function reportErrors(
  * handler's response, and replays it to duplicates. A response that invites a retry, such as 5xx,
  * 429, 408 or 401, is not stored, so the retry runs the handler again, as it does after a crash.
  * Under the manual takeover policy, such a retry may need an operator first. By default only POST
- * and PATCH are deduplicated, and they get 400 without a key and 403 without a principal.
+ * and PATCH are deduplicated, and they get 400 without a key and 403 without a principal. Add the
+ * middleware before the body parser.
  *
  * `service` names your service, and becomes part of the records' scopes. `principal` returns the ID
  * of the authenticated user or tenant, each of which has its own keys. Never take that ID from an
