@@ -24,7 +24,8 @@ class At:
     index: int
     """The index of the log entry that has the command, or that a read has seen."""
     slot: int | None
-    """The position of the command within its log entry, or None for a read."""
+    """The position of the command within its log entry. None if the request wrote nothing to the
+    log, as with a read or most replays."""
     term: int
     """The Raft term."""
     now_ms: int
@@ -85,19 +86,22 @@ class Acquired:
     lease_until_ms: int
     """When the lease expires unless it is extended, in milliseconds of cluster time."""
     ttl_until_ms: int
-    """When the record's TTL expires, in milliseconds of cluster time."""
+    """When the record expires if it is not completed, in milliseconds of cluster time. A lease that
+    lasts longer keeps the record, and completing it restarts the TTL. Under the manual takeover
+    policy, this time never comes."""
     resumed: bool
     """Whether an earlier request with the same attempt ID had already acquired this lease. If so,
     the action may have started before."""
     took_over: TookOver | None
-    """The previous holder, if this acquire took over its expired or abandoned lease."""
+    """The previous holder, if this acquire took over its expired or abandoned lease. Always None if
+    ``resumed`` is true, so check both to learn whether the action may have run."""
     at: At
     attempt: str
     """The attempt ID. Acquiring again with this ID returns the same lease, while this attempt still
     holds the record."""
     sent_at: float = field(default=0.0, compare=False)
     """When the request was sent, in seconds on the local clock :func:`tenure.clock.now`. The lease
-    began no earlier than that."""
+    was granted or renewed no earlier than that."""
 
 
 @dataclass(frozen=True)
@@ -128,7 +132,8 @@ class Replay:
     token: int
     """The fencing token of the holder that completed the record."""
     payload: Payload | None
-    """The stored result, or None if the record was completed without one."""
+    """The stored result, or None if the record was completed without one. A result that was too
+    large or could not be encoded is replaced by a placeholder: see :func:`tenure.codec.is_mark`."""
     completed_ms: int
     """When the record was completed, in milliseconds of cluster time."""
     expires_ms: int
@@ -155,8 +160,9 @@ class InProgress:
     so, the key is being reused for a different request."""
     at: At
     expired: bool = False
-    """Whether the holder's lease has expired in a manual scope, which forbids takeovers. Retries
-    then fail until an operator resolves the record."""
+    """Whether the holder's lease has expired or was abandoned under the manual takeover policy,
+    which forbids automatic takeovers. Retries then fail until that holder finishes or an operator
+    resolves the record."""
 
 
 @quick_init
@@ -258,7 +264,9 @@ class RecordInProgress:
     lease_left_ms: int
     """The milliseconds left on the lease."""
     ttl_until_ms: int
-    """When the record's TTL expires, in milliseconds of cluster time."""
+    """When the record expires if it is not completed, in milliseconds of cluster time. A lease that
+    lasts longer keeps the record, and completing it restarts the TTL. Under the manual takeover
+    policy, this time never comes."""
     fingerprint: str | None
     """The hash of the request that the holder gave, if any."""
     at: At
@@ -278,7 +286,8 @@ class RecordComplete:
     expires_ms: int
     payload: Payload | None
     """The stored result. None if the record was completed without one, and always None from
-    ``list``."""
+    ``list``. A result that was too large or could not be encoded is replaced by a placeholder: see
+    :func:`tenure.codec.is_mark`."""
     fingerprint: str | None
     """The hash of the request that the holder gave, if any."""
     at: At
@@ -323,8 +332,8 @@ class Member:
     role: str
     """One of "leader", "voter" and "learner". A learner replicates the log, but does not vote."""
     matched_index: int | None
-    """The last Raft log index that the node is known to have. None unless the leader has
-    responded."""
+    """The last Raft log index that this member is known to have. None unless the status comes from
+    the leader."""
     silent_ms: int | None
     """The milliseconds since the responding node last heard from this node, or None if unknown."""
 
@@ -341,7 +350,7 @@ class ClusterStatus:
     id: int
     """The ID of the responding node."""
     role: str
-    """The Raft role of the responding node."""
+    """The Raft role of the responding node: "leader", "follower", "candidate" or "learner"."""
     leader: int | None
     """The node ID of the leader, or None if the responding node knows of no leader."""
     term: int
@@ -351,7 +360,8 @@ class ClusterStatus:
     applied_index: int
     snapshot_index: int | None
     clock_ms: int
-    """The cluster time, in milliseconds."""
+    """The cluster time of the last log entry that the responding node has applied, in milliseconds.
+    It does not advance between entries."""
 
 
 AcquireOutcome = Union[Acquired, Replay, InProgress]

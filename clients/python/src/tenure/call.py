@@ -121,7 +121,8 @@ class Request:
 
 @dataclass
 class Reply:
-    """The answer that ends a call: an outcome, or a refusal by a record's rules."""
+    """Internal: the response that ends a call's retries. It is a success, or a definite answer
+    about the record, such as ``in_progress`` or ``lease_lost``."""
 
     status: int
     body: dict[str, Any]

@@ -45,6 +45,8 @@ class Event:
       ``with`` block ends.
     - "waited": a ``once``, ``lease`` or middleware request with a ``wait`` spent ``seconds``
       acquiring. This is also reported without contention, and after a failure.
+
+    Low-level calls, such as ``acquire``, ``complete`` and ``batch``, report no events.
     """
 
     what: Happened
@@ -62,7 +64,8 @@ def _process_name(process: int) -> str:
 
 @dataclass
 class Cluster:
-    """The cluster of a client."""
+    """Internal: the state that all calls of one client share, such as its endpoints, credentials,
+    timeouts and estimate of cluster time."""
 
     route: Route
     clock: ClusterClock
@@ -103,7 +106,8 @@ class Cluster:
         return self.tls or ssl.create_default_context()
 
     def limits(self, timeout: Duration | None, wait: Duration = 0.0) -> Limits:
-        """The limits of a call. ``timeout`` is the client's if it is None."""
+        """Returns the time limits of a call: ``wait`` for another holder, plus ``timeout``, which
+        is the client's if it is None."""
         whole = self.timeout if timeout is None else seconds(timeout, "timeout")
         waits = seconds(wait, "wait")
         if waits > WAIT_MAX:
@@ -121,7 +125,7 @@ class Cluster:
             log.warning("%s", warning)
 
     def read_back_failed(self, scope: str, error: Exception) -> None:
-        """Logs and counts a result that duplicates do not get as it is."""
+        """Logs and counts a result that cannot be decoded back to the value that was encoded."""
         self.read_back_failures += 1
         log.warning("an action in %s has run, but %s: check its return type", scope, error)
 

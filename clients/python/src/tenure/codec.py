@@ -77,7 +77,8 @@ class Json:
 
     A ``ZoneInfo`` time zone is decoded as a fixed offset. A field that its class excludes on
     purpose is decoded as its default: for example, pydantic's ``exclude=True`` and private
-    attributes, or a dataclass field with ``init=False, compare=False``.
+    attributes. A dataclass field with ``init=False, compare=False`` is left out only if its value
+    cannot be encoded, such as a lock.
     """
 
     _returns: Any = Any
@@ -132,8 +133,8 @@ class Json:
     def decode(self, payload: Payload | None) -> Any:
         """Deserializes a JSON payload, as the type ``returns`` if the codec has one. Returns None
         if ``payload`` is None. Raises an exception if the payload is not JSON, or does not fit that
-        type. A payload that records its own Python types is restored with those, and ``returns`` is
-        ignored."""
+        type. ``returns`` is ignored if :meth:`encode` stored the value's own types with it, as it
+        does for a plain value, such as a dict, that does not fit ``returns``."""
         if payload is None or (payload.body == b"null" and self._returns is Any):
             return None
         data = _DECODER.decode(payload.body.decode(json.detect_encoding(payload.body)))
