@@ -29,8 +29,8 @@ export interface AcquireOptions extends CallOptions {
   /** How long the lease lasts without a heartbeat: 30 s by default. */
   readonly leaseMs?: number | undefined;
   /**
-   * How long the record is stored after completion: 24 h by default. A later duplicate runs the
-   * action again. An unfinished record expires no sooner than `ttlMs` after its acquire.
+   * How long the record is stored after completion: 24 h by default. After that time, a duplicate
+   * runs the action again. An unfinished record expires no sooner than `ttlMs` after its acquire.
    */
   readonly ttlMs?: number | undefined;
   /**
@@ -88,17 +88,17 @@ export interface OnceOptions<T> extends LeaseOptions {
    */
   readonly join?: boolean | object | undefined;
   /**
-   * Called if the result exceeds 1 MiB, but not for a scope's `--max-result-size`. It returns a
-   * smaller value, which is stored for duplicates instead. The first caller still gets the original
-   * value.
+   * Called if the encoded result exceeds 1 MiB or a gateway's size limit. It returns a smaller
+   * value, which is stored for duplicates instead. The first caller still gets the original value.
+   * A result that exceeds only the scope's `--max-result-size` is dropped without this call.
    */
   readonly shrink?: ((value: T) => unknown) | undefined;
   /**
-   * Returns before the result is recorded, which saves one commit. A crash, or `process.exit`
-   * without `close`, can then repeat an action whose caller saw success, and other clients can
-   * briefly see it in progress. A later failure is logged, and counted in `earlyReturnFailures`.
-   * The call may still wait, for example in a manual scope, with `shrink`, on Cloudflare Workers,
-   * or while completes fail or are backed up.
+   * Returns before the result is recorded, which saves the wait for one commit. A crash, or
+   * `process.exit` without `close`, can then repeat an action whose caller saw success, and other
+   * clients can briefly see it in progress. A later failure is logged, and counted in
+   * `earlyReturnFailures`. The call may still wait, for example in a manual scope, with `shrink`,
+   * on Cloudflare Workers, or while completes fail or are backed up.
    */
   readonly returnEarly?: boolean | undefined;
 }

@@ -42,8 +42,8 @@ export interface ClientOptions {
    */
   readonly recordWithinMs?: number;
   /**
-   * How long `close` waits for cancelled acquires to be withdrawn: 3 s by default. Running `lock`
-   * callbacks get the first third of that time to finish.
+   * How long `close` waits for cancelled acquires to be withdrawn and for locks to be released: 3 s
+   * by default. Running `lock` callbacks get the first third of that time to finish.
    */
   readonly closeTimeoutMs?: number;
   /**
@@ -68,8 +68,9 @@ export interface ClientOptions {
    */
   readonly followLeader?: boolean;
   /**
-   * The client's region. Calls go to the nearest endpoint in this region, which serves duplicates
-   * without a round trip to the leader. The default is the environment variable TENURE_REGION.
+   * The client's region. Calls go to the nearest endpoint in this region, which serves stored
+   * results without a round trip to the leader. The default is the environment variable
+   * TENURE_REGION.
    */
   readonly region?: string;
   /** The codec that serializes the results of `once`. The default is {@link json}. */
@@ -82,7 +83,8 @@ export interface ClientOptions {
   /**
    * Makes `once` throw `ResultNotSerializable` for a result that its codec cannot read back. The
    * record is then completed without a result, and duplicates get `NoResult`. By default the first
-   * caller gets its value, and the client logs a warning.
+   * caller gets its value, and the client logs a warning. A result that cannot be encoded at all,
+   * such as a `Map` with the default codec, throws regardless.
    */
   readonly strictResults?: boolean;
   /** Called when the client warns that a codec cannot read a result back. Use it for metrics. */

@@ -10,14 +10,14 @@ const RFC_3339 = /^([+-]\d\d)?\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d
 /**
  * Describes the types inside a result, so that `jsonOf` can restore them from plain JSON:
  *
- * - `BigInt`: an integer of any size, stored as a number of JSON.
- * - `Date`: stored as the text of RFC 3339. A Date has milliseconds, and drops further digits.
+ * - `BigInt`: an integer of any size, stored as a JSON number.
+ * - `Date`: stored as RFC 3339 text. A Date has milliseconds, and drops further digits.
  * - `Uint8Array` or `Buffer`: stored as base64.
  * - A function makes the value from its JSON: the `parse` of a schema, or
  *   `(text) => new Decimal(text)`. It is called without `new`, so do not pass a class.
- * - `[shape]` is a list, and `{ name: shape }` an object. Members that it does not name are JSON.
+ * - `[shape]` is a list, and `{ name: shape }` an object. Its other fields stay plain JSON values.
  *
- * Null, and a member that is missing, fit every shape.
+ * Null and a missing field fit every shape.
  */
 export type Shape =
   | BigIntConstructor

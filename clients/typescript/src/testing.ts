@@ -235,17 +235,17 @@ export class TestCluster implements AsyncDisposable {
 
   /**
    * Simulates a power failure of the leader, and returns its node ID without waiting for a new
-   * leader or the recovery. The node restarts after `backAfterMs` (at most 10 min), and loses its
-   * unsynced writes. Rejects unless the cluster has at least 3 nodes.
+   * leader or the recovery. The node restarts after `backAfterMs` of real time (at most 10 min),
+   * and loses its unsynced writes. Rejects unless the cluster has at least 3 nodes.
    */
   async crashLeader(backAfterMs = 1000): Promise<number> {
     return this.leader("crash", backAfterMs);
   }
 
   /**
-   * Crashes, isolates or pauses the current leader for `forMs` (at most 10 min), or transfers its
-   * leadership. Returns that node's ID without waiting for the cluster to recover. Rejects unless
-   * the cluster has at least 3 nodes.
+   * Crashes, isolates or pauses the current leader for `forMs` of real time (at most 10 min), or
+   * transfers its leadership. Returns that node's ID without waiting for the cluster to recover.
+   * Rejects unless the cluster has at least 3 nodes.
    */
   async leader(fault: "crash" | "isolate" | "pause" | "transfer", forMs = 1000): Promise<number> {
     const body = { do: fault, for_ms: forMs };

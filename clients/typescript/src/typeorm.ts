@@ -93,9 +93,10 @@ export function typeormAdapter<Manager extends TypeormManager>(
 
 /**
  * The adapter for `ClsPluginTransactional` of `nestjs-cls`, in place of
- * `TransactionalAdapterTypeOrm`. In a request with a receipt on the same `DataSource`, `txHost.tx`
- * is the request's transaction, and the outermost `@Transactional()` is a savepoint in it. Anywhere
- * else, both are as usual.
+ * `TransactionalAdapterTypeOrm`. In a deduplicated request whose middleware has the option
+ * `receipt` on the same `DataSource`, `txHost.tx` is the request's transaction, and the outermost
+ * `@Transactional()` is a savepoint in it. Anywhere else, `@Transactional()` uses an ordinary
+ * transaction.
  */
 export class TypeormClsAdapter<Manager extends TypeormManager> {
   readonly connectionToken: unknown;

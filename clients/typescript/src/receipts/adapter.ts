@@ -36,8 +36,8 @@ export interface ReceiptAdapter<Tx = unknown> {
   transactionAt?(isolation: Isolation, fn: (tx: Tx) => Promise<void>): PromiseLike<unknown>;
   /**
    * Returns an error's SQLSTATE on PostgreSQL, or its error number on MySQL. The default reads
-   * `code` or `errno` from the error or its causes. If a failed commit has no code, its outcome
-   * counts as unknown.
+   * `code` or `errno` from the error or its causes. The outcome of a failed commit counts as
+   * unknown unless its code shows a serialization failure, a deadlock or a constraint violation.
    */
   errorCode?(error: unknown): string | number | undefined;
   /**
@@ -70,7 +70,8 @@ export interface QueryGuard {
   requireIsolation(level: string): Promise<void>;
   /**
    * Calls `run`, which must run a nested transaction (a savepoint) of the database library. If it
-   * rejects, the `once` calls whose writes it rolled back do not store their results.
+   * rejects, the `once` calls in it that joined the request's transaction (see their option `join`)
+   * do not store their results.
    */
   nested<T>(run: () => T | PromiseLike<T>): Promise<T>;
 }

@@ -10,8 +10,9 @@ import type { PgClient, PgPool } from "./pg.js";
 
 export interface WithTransactionOptions {
   /**
-   * The isolation level of the transaction. The default is the connection's level. Inside a
-   * request's transaction, a higher level is refused, or ignored with a warning.
+   * The isolation level of the transaction. The default is the connection's level. A nested call
+   * runs at the level of the outer transaction, and throws `ReceiptError` if that is lower. In a
+   * request's transaction whose middleware sets no `isolation`, it logs a warning instead.
    */
   readonly isolation?: Isolation | undefined;
 }
@@ -26,10 +27,10 @@ export interface Open {
 const ordinary = new Context<readonly Open[]>();
 
 /**
- * Runs `body` in the request's transaction if `db` is the `receipt` of the middleware and the
- * request is deduplicated. Otherwise `body` gets an ordinary transaction, which commits before this
- * resolves. Either way, an error rolls back what `body` wrote, and a nested call becomes a
- * savepoint.
+ * Runs `body` in the request's transaction if `db` is the same object as the middleware's option
+ * `receipt`, and the request is deduplicated. Otherwise `body` gets an ordinary transaction, which
+ * commits before this resolves. Either way, an error rolls back what `body` wrote, and a nested
+ * call with the same `db` becomes a savepoint.
  */
 export function withTransaction<T, Tx>(
   db: ReceiptAdapter<Tx>,

@@ -42,7 +42,8 @@ export interface PgPool<C extends PgClient = PgClient> {
 
 /**
  * Creates an adapter that writes receipts (the rows that record committed transactions) through a
- * `pg.Pool`, or through a connected `pg` client that is not in a transaction.
+ * `pg.Pool`, or through a connected `pg` client that is not in a transaction. Such a client must
+ * have `getTransactionStatus()`, which older versions of `pg` lack.
  */
 export function pgAdapter<C extends PgClient = PgClient>(
   db: PgPool<C> | C,

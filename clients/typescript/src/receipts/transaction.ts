@@ -15,8 +15,9 @@ import type { Steps } from "./steps.js";
 /** The options of `lease.transaction`. */
 export interface TransactionOptions {
   /**
-   * The name of this transaction's receipt (the row that records its commit). If one lease runs
-   * several transactions, each needs a different name.
+   * The name of this transaction's receipt (the row that records its commit). A retry finds the
+   * receipt by this name, so it must be the same in every attempt. If one lease runs several
+   * transactions, each needs a different name.
    */
   readonly step?: string | undefined;
   /**
