@@ -115,8 +115,8 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * The fencing token, which increases with every grant. Pass it to the system that you write to,
-   * so that the system can reject a token smaller than one it has seen.
+   * The fencing token, which increases with each new holder. Pass it to the system that you write
+   * to, so that the system can reject a token smaller than one it has seen.
    */
   get token(): number {
     return this.acquired.token;
@@ -124,7 +124,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * The previous holder if this lease took over its expired or abandoned lease, or else null. That
-   * holder may have had a side effect. See also {@link mayHaveRun}.
+   * holder may have had a side effect. Use {@link mayHaveRun} to decide whether to check for one,
+   * because `tookOver` is also null if the response that reported the takeover was lost.
    */
   get tookOver(): TookOver | null {
     return this.#grant.acquired.tookOver;
@@ -135,9 +136,10 @@ export class Lease implements AsyncDisposable {
    * you repeat it. If that check throws, the next holder also sees `mayHaveRun`, unless `onError`
    * is "release".
    *
-   * This is true after a takeover from another holder, and when the same attempt ID resumed its
-   * lease after a crash or a lost response. It is false if the earlier attempt's record was
-   * released or has outlived its TTL.
+   * This is true after a takeover from another holder, when the same attempt ID resumed its lease
+   * after a crash or a lost response, and in a request that runs without the cluster under the
+   * middleware's option `fallback`. It is false if the earlier attempt's record was released or has
+   * outlived its TTL.
    */
   get mayHaveRun(): boolean {
     return this.tookOver !== null || this.acquired.resumed;
@@ -187,7 +189,8 @@ export class Lease implements AsyncDisposable {
    * `body` throws, the transaction is rolled back.
    *
    * `db` is an adapter, a `pg.Pool`, or a `pg` client that is not in a transaction. `body` must not
-   * commit, roll back or release `tx`. This method does not complete the record: see
+   * commit, roll back or release `tx`. Each transaction of a lease needs its own `step`. This
+   * method does not complete the record, and some of its errors prevent completion: see
    * {@link receiptError}.
    */
   transaction<T, Tx>(
@@ -418,7 +421,8 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Ends the lease without a result. `cause` decides whether it is released, abandoned or left to
+   * Ends the lease without a result, like {@link end}, but takes a {@link Cause} instead of an
+   * error. The cause and the state of the lease decide whether it is released, abandoned or left to
    * expire. It does nothing if the lease has already ended.
    */
   async endAfter(cause: Cause): Promise<void> {

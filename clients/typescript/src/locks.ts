@@ -68,7 +68,8 @@ export interface Lock {
   readonly slot: number;
   /**
    * The previous holder if its lease expired or was abandoned instead of being released, or else
-   * null.
+   * null. It is also null if the response that reported the takeover was lost: see
+   * {@link HeldLock.mayHaveRun}.
    */
   readonly tookOver: TookOver | null;
   /** Aborts when the lock is lost, or when the `signal` passed to `client.lock` aborts. */
@@ -85,8 +86,9 @@ export interface Lock {
 /** The lock that `client.lock` passes to its callback. */
 export interface HeldLock extends Lock {
   /**
-   * Whether an earlier holder may have stopped without finishing its work. Unlike `tookOver`, this
-   * is also true if the response that reported the takeover was lost.
+   * Whether the previous holder may have stopped without releasing the lock, for example in a
+   * crash. A callback that throws normally releases the lock, so the next holder sees false. Unlike
+   * `tookOver`, this is also true if the response that reported the takeover was lost.
    */
   readonly mayHaveRun: boolean;
 }

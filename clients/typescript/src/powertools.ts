@@ -212,7 +212,10 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
     }
   }
 
-  /** Not called: a key does not say whose lease it is. */
+  /**
+   * Always throws, because a key alone does not identify an invocation's lease. Powertools calls
+   * `deleteRecord`, which does not use this method.
+   */
   protected override async _deleteRecord(): Promise<void> {
     throw new TenureError("a record is only deleted through deleteRecord");
   }

@@ -35,8 +35,8 @@ export interface SweepOptions {
 
 export interface ReceiptOptions extends TransactionOptions {
   /**
-   * A hash of the request: see `portableFingerprint`. The call is refused if the key's receipt has
-   * a different hash.
+   * A hash of the request: see `portableFingerprint`. The call throws `FingerprintMismatch` if the
+   * key's receipt has a different hash.
    */
   readonly fingerprint?: string | undefined;
 }

@@ -19,8 +19,9 @@ export function runningOf(request: object): Running | undefined {
 
 /**
  * Returns the database transaction that the middleware opened for this request under the option
- * `receipt`. `db` must be the value of that option. Throws `InvalidArgument` if the request has no
- * such transaction, for example because it has no key.
+ * `receipt`. `db` must be the value of that option. With Hono, pass the context as `request`.
+ * Throws `InvalidArgument` if the request has no such transaction, for example because it has no
+ * key.
  */
 export function transactionOf<Tx>(request: object, db: ReceiptAdapter<Tx>): Tx;
 export function transactionOf<C extends PgClient>(request: object, db: PgPool<C>): C;
