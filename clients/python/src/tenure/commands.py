@@ -77,14 +77,17 @@ class Acquire:
     lease: Duration | None = None
     """How long the lease lasts unless it is extended, in seconds. The default is 30."""
     ttl: Duration | None = None
-    """How long the record is stored, in seconds. The default is 24 hours."""
+    """How long the result is stored, in seconds from the complete. The default is 24 hours. A
+    record that is not completed is kept for at least this long after the acquire, unless it is
+    released or erased."""
     holder: str | None = None
     """The display name that other callers see. The default is the client's ``holder``."""
     fingerprint: str | None = None
     """A hash of the request, as 16 to 128 hex digits, which detects a key that is reused for a
     different request. It is not checked on a takeover."""
     not_after_ms: int | None = None
-    """A deadline in milliseconds of cluster time. A command that is processed after it fails with
+    """A deadline in milliseconds of cluster time: compute it from a response's ``at.now_ms``, not
+    from your own clock. A command that is processed after the deadline fails with
     :class:`TooLate`."""
     attempt: str = field(default_factory=new_attempt)
     """The attempt ID, random by default. An acquire with the holder's ID gets the same lease
@@ -123,9 +126,10 @@ class AcquireLock(Acquire):
 @dataclass(frozen=True)
 class Complete:
     """A command for ``Client.batch`` that stores ``payload`` as the result of a record's action,
-    and ends the lease. A ``payload`` of None completes the record without a result. Repeating a
-    successful complete changes nothing. Otherwise the command fails with :class:`LeaseLost` if
-    ``token`` no longer holds the record."""
+    and ends the lease. A ``payload`` of None completes the record without a result. A payload over
+    the scope's ``--max-result-size`` completes the record, but is not kept. Repeating a successful
+    complete changes nothing. Otherwise the command fails with :class:`LeaseLost` if ``token`` no
+    longer holds the record."""
 
     scope: str
     key: Key
@@ -134,7 +138,8 @@ class Complete:
     ttl: Duration | None = None
     """How long the result is stored, in seconds from now. The default is the TTL of the acquire."""
     not_after_ms: int | None = None
-    """A deadline in milliseconds of cluster time. A command that is processed after it fails with
+    """A deadline in milliseconds of cluster time: compute it from a response's ``at.now_ms``, not
+    from your own clock. A command that is processed after the deadline fails with
     :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:
@@ -162,7 +167,8 @@ class Release:
     key: Key
     token: int
     not_after_ms: int | None = None
-    """A deadline in milliseconds of cluster time. A command that is processed after it fails with
+    """A deadline in milliseconds of cluster time: compute it from a response's ``at.now_ms``, not
+    from your own clock. A command that is processed after the deadline fails with
     :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:
@@ -178,14 +184,16 @@ class Release:
 @dataclass(frozen=True)
 class Abandon:
     """A command for ``Client.batch`` that ends a lease at once but leaves the record, so that the
-    next holder sees in ``took_over`` that the action may have run. It fails with :class:`LeaseLost`
-    if ``token`` no longer holds the record."""
+    next holder sees in ``took_over`` that the action may have run. Under the manual takeover
+    policy, the record then waits for an operator. The command fails with :class:`LeaseLost` if
+    ``token`` no longer holds the record."""
 
     scope: str
     key: Key
     token: int
     not_after_ms: int | None = None
-    """A deadline in milliseconds of cluster time. A command that is processed after it fails with
+    """A deadline in milliseconds of cluster time: compute it from a response's ``at.now_ms``, not
+    from your own clock. A command that is processed after the deadline fails with
     :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:
@@ -203,7 +211,8 @@ class Extend:
     token: int
     lease: Duration
     not_after_ms: int | None = None
-    """A deadline in milliseconds of cluster time. A command that is processed after it fails with
+    """A deadline in milliseconds of cluster time: compute it from a response's ``at.now_ms``, not
+    from your own clock. A command that is processed after the deadline fails with
     :class:`TooLate`."""
 
     def body(self) -> dict[str, Any]:

@@ -20,7 +20,8 @@ class TenureError(Exception):
 
     can_commit: bool = False
     """True if the failed command may have committed, or may still commit. False if it was refused
-    and changed nothing."""
+    and changed nothing. After :class:`NotRecorded`, a background retry may store the result in
+    either case."""
 
     _throttled: str | None = None
     """Why a node has throttled this caller: "rate_limit" or "unauthenticated"."""
@@ -77,8 +78,8 @@ class Refused(TenureError):
 
 
 class StorageFull(TenureError):
-    """The request was refused because the cluster's disks are almost full. Acquires, heartbeats and
-    completes fail until space is freed. Reads, releases and purges still work."""
+    """The request was refused because the cluster's disks are almost full. New leases, heartbeats
+    and completes fail until space is freed. Reads, replays, releases and purges still work."""
 
 
 class PayloadTooLarge(TenureError):
@@ -172,9 +173,10 @@ class AlreadyInProgress(TenureError):
     retry later.
 
     ``holder`` is that caller's display name, and ``retry_after_ms`` is the number of milliseconds
-    left on its lease. ``fingerprint_differs`` means that it uses the key for a different request.
-    ``expired`` means that its lease has expired in a manual scope, which forbids takeovers: retries
-    then fail until that caller finishes or an operator resolves the record.
+    left on its lease (for a receipt, they are always empty and 1000). ``fingerprint_differs`` means
+    that the other caller uses the key for a different request. ``expired`` means that its lease has
+    expired in a manual scope, which forbids takeovers: retries then fail until that caller finishes
+    or an operator resolves the record.
     """
 
     def __init__(
@@ -216,8 +218,9 @@ class Unsure(Exception):
     after a timeout.
 
     The client then lets the lease expire, and the next holder sees ``may_have_run``, so it can
-    check before it repeats the side effect. After an ordinary exception, the client by default
-    deletes the record, and the next caller runs the action as if it were the first::
+    check before it repeats the side effect. After an ordinary exception, the client may instead
+    delete the record (see ``on_error``), so that the next caller runs the action as if it were the
+    first::
 
         try:
             return provider.charge(order, timeout=5)

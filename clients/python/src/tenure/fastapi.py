@@ -36,8 +36,9 @@ def session_dependency(sessions: Callable[[], AnySession]) -> Callable[..., AnyS
 
     The session commits when the handler returns, before the response is sent, and rolls back if the
     handler raises. In a deduplicated request, the handler's own ``commit()`` and ``rollback()`` act
-    on a savepoint, and its writes become durable only together with the stored response. Avoid
-    FastAPI 0.118 to 0.120, which end dependencies only after the response.
+    on a savepoint, and its writes become durable only together with the stored response: by
+    default, a status of 307, 308, or 400 and above rolls them back. Avoid FastAPI 0.118 to 0.120,
+    which end dependencies only after the response.
     """
 
     def opened(request: Request) -> Iterator[AnySession]:

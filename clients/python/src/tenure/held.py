@@ -133,11 +133,11 @@ class Held:
         join: bool | None = None,
         isolation: str | None = None,
     ) -> T:
-        """Calls ``body`` in a SQL transaction that commits at most once for this lease's scope and
-        key, and returns its result. The transaction also stores the result in a *receipt*, a row of
-        the table ``tenure_receipts``. If the receipt already exists, ``body`` does not run, and the
-        stored result is returned. So while the receipt exists, the writes are not repeated, even if
-        a holder crashes or is paused.
+        """Calls ``body`` in a SQL transaction that commits at most once per ``step`` for this
+        lease's scope and key, and returns its result. The transaction also stores the result in a
+        *receipt*, a row of the table ``tenure_receipts``. If the receipt already exists, ``body``
+        does not run, and the stored result is returned. So while the receipt exists, the writes are
+        not repeated, even if a holder crashes or is paused.
 
         ``db`` is a psycopg 3 or Django connection, a SQLAlchemy Engine, Connection or Session, or a
         :class:`tenure.receipts.Adapter`. ``body`` gets the library's transaction object, and must
@@ -181,10 +181,10 @@ class Held:
         join: bool | None = None,
         isolation: str | None = None,
     ) -> T:
-        """Awaits ``body`` in a SQL transaction that commits at most once for this lease's scope and
-        key, and returns its result. The transaction also stores the result in a *receipt*, a row of
-        the table ``tenure_receipts``. If the receipt already exists, ``body`` does not run, and the
-        stored result is returned.
+        """Awaits ``body`` in a SQL transaction that commits at most once per ``step`` for this
+        lease's scope and key, and returns its result. The transaction also stores the result in a
+        *receipt*, a row of the table ``tenure_receipts``. If the receipt already exists, ``body``
+        does not run, and the stored result is returned.
 
         ``db`` is an asyncpg Pool or Connection, a psycopg 3 AsyncConnection, a SQLAlchemy
         AsyncEngine, AsyncConnection or AsyncSession, or a :class:`tenure.receipts.AsyncAdapter`.

@@ -30,8 +30,8 @@ class Fallback:
     database. Durations are seconds or timedeltas."""
 
     timeout: Duration = 1.0
-    """How many seconds a request waits for its lease before it runs without one. The same limit
-    applies to storing the response in the cluster."""
+    """How many seconds a request waits for the cluster to respond before it runs without a lease.
+    The same limit applies to storing the response in the cluster."""
     limit: int = 32
     """The maximum number of concurrent requests that run without a lease, or look up a receipt.
     Further requests wait until one finishes or the cluster recovers. They get 503 once the outage
@@ -59,15 +59,15 @@ class Options:
     stores: Callable[[int], bool] = is_last_word
     """Decides from a response's status whether to store the response. If it is not stored, a retry
     can run the handler again. The default stores 2xx to 4xx, except responses that ask for a retry,
-    such as 401, 429 or a 4xx with ``Retry-After``. With whole-request receipts, declining a success
-    rolls its writes back and responds with 500."""
+    such as 401, 429 or a 4xx with ``Retry-After``. If the middleware runs the handler in a SQL
+    transaction, declining a success rolls its writes back and responds with 500."""
     lease: Duration = LEASE
     """How many seconds a request's lease lasts without a heartbeat, 30 by default. After a crash,
     retries get 409 for up to this long, or in a manual scope until an operator resolves the
     record."""
     ttl: Duration | None = None
     """How many seconds a response is stored, 24 hours by default. A later retry runs the handler
-    again, unless it finds a whole-request receipt in your SQL database."""
+    again, unless the middleware still finds the response in your SQL table ``tenure_receipts``."""
     wait: Duration = WAIT
     """How many seconds a duplicate waits for the response of a request that is still running,
     before it gets 409. The default is 0."""
@@ -77,19 +77,20 @@ class Options:
     response_limit: int = PAYLOAD_BYTES
     """The maximum size of a stored response body in bytes. The default, 1 MiB, is also the highest
     value. A larger response is sent but not stored, and its retry gets the error
-    ``response_not_kept`` without running the handler. With whole-request receipts, a larger success
-    is rolled back instead."""
+    ``response_not_kept`` without running the handler. If the middleware runs the handler in a SQL
+    transaction, a larger success is rolled back instead."""
     unstored_headers: Collection[str] = ("set-cookie",)
-    """The response headers that are not stored, and so are missing from a replay. The default omits
-    ``Set-Cookie``, because a replay could restore a session that has ended."""
+    """The response headers that are not stored, and so are missing from a replay, in addition to
+    ``Date`` and hop-by-hop headers. The default omits ``Set-Cookie``, because a replay could
+    restore a session that has ended. Your list replaces that default."""
     store: Callable[[Reply], bool] | None = None
     """Decides from the whole response whether to store it, instead of ``stores``. For a body over
     ``response_limit``, ``stores`` still decides."""
     strip: Callable[[Reply], Reply] | None = None
     """Returns the version of a response to store, for example without secrets. The first client
     still gets the original. If ``strip``, ``store`` or ``stores`` raises, the response is sent but
-    not stored, and its retry gets the error ``response_not_kept``. With whole-request receipts, a
-    success is instead rolled back and replaced with 500."""
+    not stored, and its retry gets the error ``response_not_kept``. If the middleware runs the
+    handler in a SQL transaction, a success is instead rolled back and replaced with 500."""
     fingerprint: Callable[[Any, bytes], str | bytes] | None = None
     """Returns the data that must be equal for a retry to count as the same request. A request gets
     422 if its key's response was stored for different data. The function receives the ASGI scope,
@@ -109,30 +110,34 @@ class Options:
     disconnect_timeout: Duration | None = None
     """For how many seconds a client's disconnect is hidden from an ASGI application, so that the
     handler can finish. By default it is hidden until the response is stored or exceeds
-    ``response_limit``. The option has no effect on WSGI, and cannot be combined with
+    ``response_limit``. The option applies only to the ASGI middleware, and cannot be combined with
     ``receipt``."""
     fallback: bool | Fallback | Mapping[str, Any] = False
     """Whether requests run without a lease while the cluster is unavailable, deduplicated only by
     their receipts in your SQL database. Such requests cannot see a record that has no receipt, or a
     manual takeover policy. By default they get 503. Pass True, a :class:`Fallback` or a dict of its
-    fields. Requires whole-request receipts."""
+    fields. Requires the Django middleware, or the ASGI middleware with ``receipt``."""
     transaction_limit: int | None = None
     """The maximum number of requests that have their SQL transaction open at a time. Further
     requests queue. The default is the connection pool's maximum size minus 1 (at least 1), or no
-    limit if that size is unknown, as in the Django middleware. Requires whole-request receipts."""
+    limit if that size is unknown, as in the Django middleware. Requires the Django middleware, or
+    the ASGI middleware with ``receipt``."""
     queue_timeout: Duration = 30.0
     """How many seconds a request queues because of ``transaction_limit`` before it gets 503.
-    Applies only to whole-request receipts."""
+    Applies only to the Django middleware, or the ASGI middleware with ``receipt``."""
     rollback_on_error: bool = False
     """Whether to roll back and respond with 500 if the handler raises, and an exception handler
     turns that into a successful response. By default the writes commit, with a warning. Requires
-    whole-request receipts, and Starlette, FastAPI or the Django middleware."""
+    the Django middleware, or the ASGI middleware with ``receipt`` around Starlette or FastAPI."""
     isolation: str | None = None
     """The isolation level of each request's SQL transaction: "read committed", "repeatable read" or
-    "serializable". The default is the connection's level. Requires whole-request receipts."""
+    "serializable". The default is the connection's level. Requires the Django middleware, or the
+    ASGI middleware with ``receipt``."""
     return_early: bool = False
-    """Whether to send the response before the cluster has stored it, which saves the latency of one
-    commit. Without a receipt, a crash can then repeat a request whose client saw success."""
+    """Whether the response may be sent before the cluster has stored it, which saves the latency of
+    one commit. Without a receipt, a crash can then repeat a request whose client saw success. The
+    option has no effect under the manual takeover policy, or in a worker process that skips
+    Python's exit hooks."""
     allow_anonymous: bool = False
     """Whether a request without a principal (an authenticated user) goes to the application without
     deduplication, even if it has a key. By default it gets 403, or 400 if it has no key."""
