@@ -43,8 +43,8 @@ YIELD_FOR = 0.0001
 
 @dataclass(frozen=True)
 class NotKept:
-    """The outcome of an item of ``once_many`` whose action an earlier call has completed, but whose
-    result was not stored or cannot be decoded. The item is done: do not redeliver it."""
+    """The outcome of an item of ``once_many`` whose key was already complete, but whose result was
+    not stored or cannot be decoded. The item is done: do not redeliver it."""
 
     error: ResultNotKept
 

@@ -57,7 +57,8 @@ class Ran(Generic[T]):
 @dataclass(frozen=True)
 class Replayed(Generic[T]):
     """The outcome of ``once``, or of an item of ``once_many``, if the record was already complete,
-    so this call did not run the action. ``value`` is the stored result, decoded."""
+    so the action did not run again. In ``once_many``, an earlier item with the same key may have
+    completed it. ``value`` is the stored result, decoded."""
 
     value: T
 
@@ -69,7 +70,8 @@ the result as ``value``."""
 
 @dataclass(frozen=True)
 class Options:
-    """How calls run an action once."""
+    """Internal: the validated options of a ``once``, ``once_many`` or ``lease`` call, or of a
+    middleware's requests. Durations are in seconds."""
 
     lease: float
     ttl: float | None
@@ -79,7 +81,9 @@ class Options:
     on_error: Ending | None
     max_hold: float = math.inf
     hides_attempt: bool = False
-    """Whether no error of the call reaches the program, which therefore cannot resume it."""
+    """Whether the client withdraws an acquire whose outcome is unknown, instead of reporting its
+    attempt ID in :class:`OutcomeUnknown`. A middleware sets this option, because the application
+    never sees that error, and so cannot resume the attempt."""
     join: bool | None = None
     return_early: bool = False
 

@@ -100,7 +100,7 @@ class TenurePersistenceLayer(BasePersistenceLayer):
     @property
     def function_name(self) -> str:
         """The name of the idempotent function, which Powertools sets for each call, and uses as the
-        prefix of keys. Each thread has its own value."""
+        default prefix of keys. Each thread has its own value."""
         return self._function.get(self._latest_function)
 
     @function_name.setter
@@ -113,7 +113,8 @@ class TenurePersistenceLayer(BasePersistenceLayer):
     ) -> None:
         """Acquires the lease for the event ``data``, for ``remaining_time_in_millis``. Powertools
         calls this method before the function runs. Raises IdempotencyItemAlreadyExistsError for a
-        duplicate, but :class:`tenure.ResultNotKept` if the earlier result was not kept."""
+        duplicate, but :class:`tenure.ResultNotKept` if the earlier result was not kept, and
+        IdempotencyValidationError if payload validation finds a different payload."""
         # The utility converts that into a time of day, which is an hour off when summer time ends.
         invocation = _Invocation(data, self.function_name, remaining_time_in_millis)
         try:
@@ -140,8 +141,8 @@ class TenurePersistenceLayer(BasePersistenceLayer):
     def delete_record(self, data: dict[str, Any], exception: Exception) -> None:
         """Ends the lease for the event ``data`` without a result. Powertools calls this method
         after the function raises ``exception``. Normally the record is deleted, so that a retry
-        runs the function again. After :class:`tenure.Unsure` the lease must expire first, and in a
-        manual scope an operator must resolve it."""
+        runs the function again. After :class:`tenure.Unsure` the lease must expire first. In a
+        manual scope, any exception leaves the record for an operator to resolve."""
         invocation = self._take(data)
         if invocation.holding is not None:
             self._client._connections().drive(invocation.holding.end(cause_of(exception)))
@@ -267,7 +268,8 @@ class TenurePersistenceLayer(BasePersistenceLayer):
 
 
 def record_key(idempotency_key: str) -> str:
-    """The key of a record: the idempotency key, or its hash if it is too long."""
+    """Returns the Tenure key for a Powertools idempotency key: the key itself, or ``sha256#`` and
+    its hex SHA-256 if it has more than 255 characters."""
     if len(idempotency_key) <= KEY_CHARACTERS:
         return idempotency_key
     return f"sha256#{hashlib.sha256(idempotency_key.encode()).hexdigest()}"

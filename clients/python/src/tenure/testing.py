@@ -182,7 +182,8 @@ class Cluster:
     def answer(self, code: str, op: str | None = None, **on: Any) -> int:
         """Injects a fault: the next matching request gets the HTTP API error ``code``, such as
         "no_leader", as its response. For a code with an unknown outcome, such as "outcome_unknown",
-        the request takes effect first. Returns the fault's ID, for :meth:`fired`.
+        the request takes effect first. A code that only some operations return, such as
+        "lease_lost", requires ``op``. Returns the fault's ID, for :meth:`fired`.
 
         ``op`` restricts the fault to one operation, such as "acquire". ``on`` takes the filters
         ``scope``, ``key`` and ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.
@@ -210,8 +211,9 @@ class Cluster:
 
     def steal(self, scope: str, key: str, op: str | None = None, **on: Any) -> int:
         """Injects a fault: just before the next request for this scope and key, another holder
-        named ``test-thief`` takes over the record, so the current holder loses its lease. A
-        complete record is unchanged. Returns the fault's ID, for :meth:`fired`.
+        named ``test-thief`` takes over the record, so the current holder loses its lease. If there
+        is no record yet, ``test-thief`` acquires it. A complete record is unchanged. Returns the
+        fault's ID, for :meth:`fired`.
 
         ``op`` restricts the fault to one operation, such as "complete". ``on`` takes the filter
         ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.
@@ -248,17 +250,17 @@ class Cluster:
 
     def crash_leader(self, back_after: Seconds = 1) -> int:
         """Simulates a power failure of the leader, and returns its node ID without waiting for a
-        new leader or the recovery. The node restarts after ``back_after`` seconds (at most 10
-        minutes), without the writes that it had not synced to disk. Raises ValueError unless the
-        cluster has at least 3 nodes."""
+        new leader or the recovery. The node restarts after ``back_after`` seconds of real time (at
+        most 10 minutes), without the writes that it had not synced to disk. Raises ValueError
+        unless the cluster has at least 3 nodes."""
         return self.leader("crash", back_after)
 
     def leader(self, do: str, duration: Seconds = 1) -> int:
         """Injects a fault into the current leader, and returns its node ID without waiting for the
         cluster to recover. ``do`` is "crash" (a power failure), "isolate" (a network partition from
-        the other nodes) or "pause" (a frozen process), which end after ``duration`` seconds (at
-        most 10 minutes), or "transfer" (another node becomes the leader). Raises ValueError unless
-        the cluster has at least 3 nodes."""
+        the other nodes) or "pause" (a frozen process), which end after ``duration`` seconds of real
+        time (at most 10 minutes), or "transfer" (another node becomes the leader). Raises
+        ValueError unless the cluster has at least 3 nodes."""
         body = {"do": do, "for_ms": milliseconds(duration)}
         node: int = self.call("POST", "leader", body)["node"]
         return node

@@ -114,10 +114,10 @@ class Idempotency:
                 current.reset(outer)
 
     def drain(self) -> None:
-        """Shuts down gracefully: blocks until the handlers of deduplicated requests have finished
+        """Prepares for a shutdown: blocks until the handlers of deduplicated requests have finished
         and tried to store their responses, and then closes the client. Meanwhile, new requests that
-        would be deduplicated get 503. Do not call it from a handler, which would wait for
-        itself."""
+        would be deduplicated get 503. After the call returns, they are served again. Do not call it
+        from a handler, which would wait for itself."""
         with self._gate.draining():
             self._client._connections().drive(self._gate.idle())
             self._client.close()

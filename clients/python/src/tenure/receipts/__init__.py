@@ -64,8 +64,9 @@ def transaction(
 
     ``db`` is a psycopg 3 or Django connection, a SQLAlchemy Engine, Connection or Session, or an
     :class:`Adapter`. ``body`` gets the library's transaction object, and must not commit or roll
-    back. If ``body`` raises, nothing is stored. :meth:`tenure.Held.transaction` shares these
-    receipts, and describes the other options.
+    back. If ``body`` raises, nothing is stored. By default, the call joins an open transaction of a
+    Django connection or a Session, which you must then commit. :meth:`tenure.Held.transaction`
+    shares these receipts, and describes the other options.
     """
     name = protocol.Name(scope, key_text(key), step)
     protocol.check_name(name, fingerprint)
@@ -102,7 +103,8 @@ async def atransaction(
 
     ``db`` is an asyncpg Pool or Connection, a psycopg 3 AsyncConnection, a SQLAlchemy AsyncEngine,
     AsyncConnection or AsyncSession, or an :class:`AsyncAdapter`. ``body`` gets the library's
-    transaction object, and must not commit or roll back. If ``body`` raises, nothing is stored.
+    transaction object, and must not commit or roll back. If ``body`` raises, nothing is stored. By
+    default, the call joins an open transaction of an AsyncSession, which you must then commit.
     :meth:`tenure.Held.transaction` describes the other options.
     """
     name = protocol.Name(scope, key_text(key), step)

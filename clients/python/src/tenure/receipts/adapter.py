@@ -67,9 +67,9 @@ class _Common:
 
 class Adapter(_Common, ABC):
     """The base class for using receipts (exactly-once SQL transactions) with a synchronous database
-    library that Tenure does not support itself. Set ``dialect``, implement :meth:`transaction` and
-    :meth:`query`, and pass an instance as ``db``. Test it with
-    :func:`tenure.receipts.check_adapter`."""
+    library that Tenure does not support itself. Set ``dialect``, and ``placeholder`` unless the
+    library uses "%s". Implement :meth:`transaction` and :meth:`query`, and pass an instance as
+    ``db``. Test it with :func:`tenure.receipts.check_adapter`."""
 
     @abstractmethod
     def transaction(self, fn: Callable[[Any], T]) -> T:
@@ -112,17 +112,18 @@ class Adapter(_Common, ABC):
 
 class AsyncAdapter(_Common, ABC):
     """The base class for using receipts (exactly-once SQL transactions) with an asyncio database
-    library that Tenure does not support itself. Set ``dialect``, implement :meth:`transaction` and
-    :meth:`query`, and pass an instance as ``db``. Test it with
-    :func:`tenure.receipts.acheck_adapter`. An asynchronous adapter cannot join a transaction that
-    the application has opened."""
+    library that Tenure does not support itself. Set ``dialect``, and ``placeholder`` unless the
+    library uses "%s". Implement :meth:`transaction` and :meth:`query`, and pass an instance as
+    ``db``. Test it with :func:`tenure.receipts.acheck_adapter`. An asynchronous adapter cannot join
+    a transaction that the application has opened."""
 
     @abstractmethod
     async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
         """Awaits ``fn(tx)`` exactly once in a new database transaction, and returns its result.
         Commit if ``fn`` returns. If it raises, roll back and raise the exception again. ``tx`` is
         your library's transaction object, which Tenure passes to :meth:`query` and to the
-        application's function."""
+        application's function. If a transaction is already open, and your library would only create
+        a savepoint, raise an exception."""
 
     @abstractmethod
     async def query(self, tx: Any, sql: str, values: Sequence[Any]) -> Rows:

@@ -158,14 +158,14 @@ class AsyncClient(Settings):
 
         Returns :class:`Acquired` if the caller now holds the lease, and :class:`Replay` with the
         stored result if the action has already completed. Returns :class:`InProgress` if another
-        caller still holds the lease after ``wait`` seconds (by default 0, and at most 24 hours).
-        Raises :class:`FingerprintMismatch` if the record was completed with a different
-        ``fingerprint`` (a hash of the request).
+        caller still holds the lease after ``wait`` seconds (by default 0, and at most 24 hours), or
+        if an expired lease waits for an operator. Raises :class:`FingerprintMismatch` if the record
+        was completed with a different ``fingerprint`` (a hash of the request).
 
         ``lease`` is how long the lease lasts (30 seconds by default), and ``ttl`` is how long the
-        record is stored (24 hours by default). ``attempt`` is the attempt ID, which is random by
-        default. Pass the ID of an earlier call, such as ``OutcomeUnknown.attempt``, to get that
-        call's lease back if it still holds the record.
+        result is stored after completion (24 hours by default). ``attempt`` is the attempt ID,
+        which is random by default. Pass the ID of an earlier call, such as
+        ``OutcomeUnknown.attempt``, to get that call's lease back if it still holds the record.
         """
         command = Acquire(
             scope, key, lease, ttl, fingerprint=fingerprint, attempt=attempt or new_attempt()
@@ -340,9 +340,10 @@ class AsyncClient(Settings):
     async def batch(
         self, commands: Sequence[Command], *, timeout: Duration | None = None
     ) -> builtins.list[Answer | TenureError]:
-        """Sends up to 128 independent commands in one request. The batch is not a transaction: each
-        command succeeds or fails by itself. Returns a list with each command's response or error,
-        in order. Raises only if the request as a whole fails, or a command cannot be encoded."""
+        """Sends up to 128 independent commands, with up to 1 MiB of payloads in total, in one
+        request. The batch is not a transaction: each command succeeds or fails by itself. Returns a
+        list with each command's response or error, in order. Raises only if the request as a whole
+        fails, or a command cannot be encoded."""
         call = operations.batch(self._cluster, commands, self._cluster.limits(timeout))
         return await self._connections().drive(call)
 
@@ -366,9 +367,9 @@ class AsyncClient(Settings):
 
         Raises :class:`AlreadyComplete`, with the stored result, if the action has already
         completed. Raises :class:`AlreadyInProgress` if another caller still holds the lease after
-        ``wait`` seconds (0 by default), :class:`FingerprintMismatch` if the record was completed
-        with a different ``fingerprint``, and :class:`LeaseLost` if the lease was lost right after
-        it was granted.
+        ``wait`` seconds (0 by default), or if an expired lease waits for an operator. Raises
+        :class:`FingerprintMismatch` if the record was completed with a different ``fingerprint``,
+        and :class:`LeaseLost` if the lease was lost right after it was granted.
 
         - ``lease``: how long the lease lasts without a heartbeat. The default is 30 seconds. No
           heartbeats are sent outside the block.
@@ -418,8 +419,8 @@ class AsyncClient(Settings):
         Leaving the block releases the lock, also after an exception, except that in a manual scope
         an exception leaves the lock for an operator. After ``keep`` or :class:`Unsure`, the lock is
         left to expire. Unless the block raises its own exception, the exit raises
-        :class:`LeaseLost` if the lock was lost, or was held for longer than ``max_hold`` seconds
-        (no limit by default).
+        :class:`LeaseLost` if the lock was lost. After ``max_hold`` seconds (no limit by default),
+        the lock counts as lost and its heartbeats stop, even if the block is still running.
 
         A ``limit`` from 2 to 256 makes the lock a semaphore with that many holders. ``lease`` is
         how long a crashed holder blocks the lock (30 seconds by default). ``holder`` is the display
@@ -432,9 +433,9 @@ class AsyncClient(Settings):
 
     async def holders(self, scope: str, key: Key) -> AsyncIterator[Holder | None]:
         """Watches a lock, for example to follow a leader election. Yields the current holder, or
-        None if the lock is free, and then waits and yields again on each change, forever. A
-        short-lived holder may be missed, and on a semaphore only slot 0 is watched. Raises
-        :class:`Unavailable` if the cluster is unreachable."""
+        None if there is no unexpired lease, and then waits and yields again on each change,
+        forever. A short-lived holder may be missed, and on a semaphore only slot 0 is watched.
+        Raises :class:`Unavailable` if the cluster is unreachable."""
         watch = HolderWatch(self._cluster, scope, key)
         while True:
             yield await self._connections().drive(watch.next())
@@ -517,14 +518,15 @@ class AsyncClient(Settings):
         If ``fn`` raises, the exception propagates and nothing is stored. By default the record is
         deleted, and the next caller runs ``fn`` again. After a cancellation, an interrupt, a
         takeover, a resumed attempt or a committed receipt, the lease is abandoned instead, so the
-        next holder sees ``may_have_run``. After :class:`Unsure`, or if ``fn`` may still be running
-        in a thread, the lease is left to expire. In a manual scope the record stays by default, and
-        later calls raise :class:`AlreadyInProgress` until an operator resolves it.
+        next holder sees ``may_have_run``. After :class:`Unsure` or ``keep()``, or if ``fn`` may
+        still be running in a thread, the lease is left to expire. In a manual scope the record
+        stays by default, and later calls raise :class:`AlreadyInProgress` until an operator
+        resolves it.
 
         Raises :class:`AlreadyInProgress` if another caller is running the action,
         :class:`FingerprintMismatch` if the key was completed for a different request, and
         :class:`NoResult` if an earlier result cannot be returned. Raises :class:`NotRecorded`,
-        which has the value, if ``fn`` returned but its result could not be stored in time. If a
+        which has the value, if ``fn`` returned but storing its result failed or timed out. If a
         retry can help, the client then retries in the background, as it does if the caller is
         cancelled after ``fn`` returns.
 

@@ -159,7 +159,8 @@ class AsyncLease(Held):
 
     def abandon(self, *, timeout: Duration | None = None) -> Awaitable[Abandoned]:
         """Ends the lease at once without a result, but leaves the record, so that the next holder
-        sees ``may_have_run``. The request is sent even if the caller is cancelled."""
+        sees ``may_have_run``. In a manual scope, an operator must resolve the record first. The
+        request is sent even if the caller is cancelled."""
         return cast("Awaitable[Abandoned]", self._give_back("abandon", timeout))
 
     def _give_back(self, ending: Ending, timeout: Duration | None) -> Awaitable[object]:

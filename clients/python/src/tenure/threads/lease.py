@@ -116,8 +116,9 @@ class Lease(Held, SignalSafe):
 
     def abandon(self, *, timeout: Duration | None = None) -> Abandoned:
         """Ends the lease at once without a result, but leaves the record, so that the next holder
-        sees ``may_have_run``. If no node responds in time, the call raises. The client then retries
-        in the background while the lease lasts, unless you passed your own ``attempt``."""
+        sees ``may_have_run``. In a manual scope, an operator must resolve the record first. If no
+        node responds in time, the call raises. The client then retries in the background while the
+        lease lasts, unless you passed your own ``attempt``."""
         call = self._holding.give_back("abandon", self._holding.cluster.limits(timeout))
         return cast("Abandoned", self._connections().drive(call))
 
