@@ -97,10 +97,10 @@ impl Client {
         Lock { lock: self.client.lock(scope, key), runtime: self.runtime.clone() }
     }
 
-    /// Follows who holds a lock. The first item is the current holder, or `None` if the lock is
-    /// free. Each later item blocks until the holder changes, and may skip a short-lived holder.
-    /// The iterator never ends: after an error, it starts again with the current holder. See
-    /// [`Holders::next`](crate::Holders::next).
+    /// Follows who holds a lock. The first item is the current holder, or `None` if there is no
+    /// unexpired lease. Each later item blocks until the holder changes, and may skip a short-lived
+    /// holder. The iterator never ends: after an error, it starts again with the current holder.
+    /// See [`Holders::next`](crate::Holders::next).
     ///
     /// # Errors
     /// [`Invalid`] if the scope or the key is not valid.
@@ -222,8 +222,8 @@ impl Client {
         self.runtime.block_on(Box::pin(self.client.get(name, consistency)))
     }
 
-    /// Waits up to `wait` until a record is complete or absent, or its lease has expired. See
-    /// [`Client::wait`](crate::Client::wait).
+    /// Waits up to `wait` (at most 24 h) until a record is complete or absent, or its lease has
+    /// expired. See [`Client::wait`](crate::Client::wait).
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`.
@@ -419,7 +419,8 @@ impl Lease {
         self.lease.handle()
     }
 
-    /// Ends the lease without a result, and returns how it ended, which depends on `cause`. See
+    /// Ends the lease without a result: releases it, abandons it or lets it expire, depending on
+    /// `cause`. Returns that choice, even if the token was stale. See
     /// [`Lease::end`](crate::Lease::end).
     ///
     /// # Errors

@@ -249,9 +249,9 @@ impl Client {
         Self { timeout, ..self.clone() }
     }
 
-    /// Returns a clone of this client that distinguishes two failures: a leader that cannot decide
-    /// a request ([`Obstacle::Leader`]), and a missing leader. By default both are reported as
-    /// [`Refusal::NoLeader`].
+    /// Returns a clone of this client that distinguishes two failures: a leader that is unreachable
+    /// or gets no response from a majority ([`Obstacle::Leader`]), and a missing leader. By default
+    /// both are reported as [`Refusal::NoLeader`].
     #[must_use]
     pub fn with_causes(&self) -> Self {
         Self { reports_causes: true, ..self.clone() }
@@ -410,7 +410,8 @@ impl Client {
         Ok((view, at))
     }
 
-    /// Waits up to `wait` until a record is COMPLETE, absent, or its lease has expired.
+    /// Waits up to `wait` (at most 24 h) until a record is COMPLETE, absent, or its lease has
+    /// expired.
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`.

@@ -27,7 +27,7 @@ pub struct Config {
     pub endpoints: Vec<String>,
     /// The id of the cluster. The default is the cluster of the first node that is reached.
     pub cluster_id: Option<String>,
-    /// The region of the client, so that a nearby node serves its duplicates. See
+    /// The region of the client, so that an endpoint in this region serves its duplicates. See
     /// [`ClientBuilder::region`](crate::ClientBuilder::region).
     pub region: Option<Region>,
     /// The time limit for one request, including its retries: 10 s by default. A call's `wait` is

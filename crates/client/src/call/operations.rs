@@ -28,15 +28,17 @@ pub enum AcquireOutcome {
         ttl_until_ms: u64,
         /// Whether an acquire with the same attempt ID already held this lease.
         resumed: bool,
-        /// The previous holder, if this acquire took over its expired or abandoned lease.
+        /// The previous holder, if this acquire took over its expired or abandoned lease. Always
+        /// `None` if `resumed` is true.
         took_over: Option<TookOver>,
     },
-    /// The action has run before, and must not run again. Contains the stored result, if any.
+    /// The action has run before, and must not run again. The payload, if any, is the stored result
+    /// or a [`NotKept`](crate::NotKept) marker.
     Replay(Replay),
     /// Another attempt holds the record.
     InProgress {
         /// What is left of the holder's lease, in milliseconds. Zero means that the lease has
-        /// expired in a manual scope, where an operator must resolve it.
+        /// expired or was abandoned in a manual scope, where an operator must resolve it.
         retry_after_ms: u64,
         /// The name of the holder.
         holder: Holder,
@@ -126,7 +128,9 @@ pub enum ReleaseOutcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AbandonOutcome {
-    /// The lease has ended but the record remains, so the next holder sees `may_have_run`.
+    /// The lease has ended but the record remains, so the next holder sees `may_have_run`. After a
+    /// lost response, this is also the outcome if the client's retry finds the record absent or
+    /// held by another token.
     Abandoned,
     /// The lease is lost: the fencing token is stale.
     LeaseLost(LeaseLost),
@@ -149,13 +153,14 @@ pub enum AcquireAllOutcome {
         /// Whether an acquire with the same attempt ID already held these leases.
         resumed: bool,
         /// For each record, the previous holder if this acquire took over its expired or abandoned
-        /// lease.
+        /// lease. All are `None` if `resumed` is true.
         took_over: Vec<Option<TookOver>>,
         /// Whether any of the records is in a manual scope, where an operator must resolve an
         /// expired lease. Always false from nodes that do not support `abandon`.
         manual: bool,
     },
-    /// The action has run before, and must not run again. Contains the stored result, if any.
+    /// The action has run before, and must not run again. The payload, if any, is the stored result
+    /// or a [`NotKept`](crate::NotKept) marker.
     Replay(Replay),
     /// One of the records cannot be acquired, and so none was.
     Blocked {

@@ -148,15 +148,16 @@ impl Lease {
         self.handle.name()
     }
 
-    /// The fencing token, which increases with every grant. Pass it to the system that you write
-    /// to, so that the system can reject a token smaller than one it has seen.
+    /// The fencing token, which increases with each new holder. Pass it to the system that you
+    /// write to, so that the system can reject a token smaller than one it has seen.
     #[must_use]
     pub fn token(&self) -> Token {
         self.handle.token()
     }
 
     /// The previous holder, if this lease took over after that holder's lease expired or was
-    /// abandoned. See [`LeaseHandle::took_over`].
+    /// abandoned. Always `None` for a resumed lease, so use [`Lease::may_have_run`] to check for an
+    /// earlier run.
     #[must_use]
     pub fn took_over(&self) -> Option<&TookOver> {
         self.handle.took_over()
@@ -297,7 +298,8 @@ impl Lease {
     /// [`CompleteError`] of the last try.
     ///
     /// # Dropping
-    /// The client keeps trying to store the result in the background.
+    /// Once the future has been polled, the client keeps trying to store the result in the
+    /// background. A future that was never polled stores nothing.
     pub async fn record(
         &self,
         payload: Option<Arc<Payload>>,
@@ -381,7 +383,8 @@ impl Lease {
     /// such as `keep`. A failed request is not reported: at worst, the lease expires.
     ///
     /// # Dropping
-    /// The lease is still ended, in the background.
+    /// The lease is still ended, in the background. If the future was never polled, the cause is
+    /// that of a dropped guard: see [`Lease::end_on_drop`].
     pub async fn give_up(self) {
         self.end_or_expire(Cause::NotBegun).await;
     }

@@ -77,8 +77,8 @@ impl LeaseHandle {
         &self.held.name
     }
 
-    /// The fencing token, which increases with every grant. Pass it to the system that you write
-    /// to, so that the system can reject a token smaller than one it has seen.
+    /// The fencing token, which increases with each new holder. Pass it to the system that you
+    /// write to, so that the system can reject a token smaller than one it has seen.
     #[must_use]
     pub fn token(&self) -> Token {
         self.held.token
@@ -93,7 +93,8 @@ impl LeaseHandle {
 
     /// The previous holder, if this lease took over after that holder's lease had expired or was
     /// abandoned. The previous holder may have run the action, in part or to its end, without
-    /// recording a result.
+    /// recording a result. Always `None` for a resumed lease, as after a lost response, so use
+    /// [`LeaseHandle::may_have_run`] to check for an earlier run.
     #[must_use]
     pub fn took_over(&self) -> Option<&TookOver> {
         self.held.grant.took_over.as_ref()
@@ -102,7 +103,8 @@ impl LeaseHandle {
     /// Whether an earlier attempt may have run the action. If true, check for its side effect
     /// before you repeat it. This is true after a takeover ([`LeaseHandle::took_over`]) or
     /// `Client::adopt`, and when the same attempt ID resumed its lease after a crash or a lost
-    /// response.
+    /// response. It is false if the earlier attempt's record was released or has outlived its TTL,
+    /// by default 24 h from its acquire, even for a lock.
     #[must_use]
     pub fn may_have_run(&self) -> bool {
         self.held.grant.may_have_run()

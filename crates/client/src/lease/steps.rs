@@ -30,8 +30,9 @@ pub enum Blocked {
         "unfinished receipt: a body must not end its transaction or change tenure_receipts, and must not ignore a deadlock"
     )]
     Unfinished,
-    /// The database did not respond to the commit, or the transaction is still running. It may have
-    /// committed.
+    /// The transaction may have committed: it is still running, or its commit got no response or
+    /// failed with an error other than a serialization failure, a deadlock or a constraint
+    /// violation.
     #[error("it is unknown whether the receipt's transaction commits")]
     Unknown,
 }

@@ -51,8 +51,8 @@ impl Client {
 }
 
 impl Holders {
-    /// The first call returns the current holder, or `None` if the lock is free. Each later call waits
-    /// for a change. It may skip a short-lived holder.
+    /// The first call returns the current holder, or `None` if there is no unexpired lease. Each
+    /// later call waits for a change. It may skip a short-lived holder.
     ///
     /// # Errors
     /// [`CallError`], if the request is refused, or the cluster is unreachable for the client's

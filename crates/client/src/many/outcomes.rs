@@ -19,10 +19,10 @@ pub struct Outcomes<T, E> {
     /// One outcome for each item, in their order.
     pub items: Vec<Outcome<T, E>>,
     /// The number of leading items that are done. A consumer may commit its offset past these
-    /// items, and must have the rest redelivered. An item whose result is too large or cannot be
-    /// encoded or decoded counts as done, because a redelivery would not change that. Any other
-    /// error ends the count, even a fingerprint mismatch or an invalid key, which a redelivery does
-    /// not fix.
+    /// items, and must have the rest redelivered. [`OnceError::TooLarge`], [`OnceError::Unwritten`]
+    /// and [`OnceError::Unreadable`] count as done, because the record is complete. Any other error
+    /// ends the count, even a fingerprint mismatch or an invalid key, which a redelivery does not
+    /// fix.
     pub commit: usize,
 }
 

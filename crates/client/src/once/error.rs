@@ -64,9 +64,9 @@ pub enum OnceError<T, E> {
         size: usize,
     },
     /// The action ran, but its result is not known to be recorded, so the action may run again.
-    /// Unless `source` says that the lease was lost, heartbeats and retries continue in the
-    /// background until [`record_for`](crate::ClientBuilder::record_for) has passed, even if this
-    /// error is dropped: see [`Lease::complete`].
+    /// Unless `source` says that the lease was lost, retries continue in the background until
+    /// [`record_for`](crate::ClientBuilder::record_for) has passed, even if this error is dropped.
+    /// If they time out, heartbeats continue until you drop `lease`: see [`Lease::complete`].
     #[error("run, not recorded")]
     NotRecorded {
         /// The value that the action returned.
@@ -138,8 +138,8 @@ impl<T, E> OnceError<T, E> {
         Some(not_kept(payload.as_deref()))
     }
 
-    /// Whether the record's lease has expired in a manual scope, so that no retry gets the record
-    /// until an operator acts. See [`LeaseError::is_expired`].
+    /// Whether the record's lease has expired or was abandoned in a manual scope, so that retries
+    /// fail until the holder finishes or an operator acts. See [`LeaseError::is_expired`].
     #[must_use]
     pub fn is_expired(&self) -> bool {
         matches!(self, Self::Lease(error) if error.is_expired())

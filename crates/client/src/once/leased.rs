@@ -10,9 +10,11 @@ use crate::lease::guard::Lease;
 /// This enum is closed: every other outcome is a [`LeaseError`].
 #[derive(Debug)]
 pub enum Leased<L = Lease> {
-    /// The caller holds the record. It must run the action and complete the record.
+    /// The caller holds the record, and can run the action and complete the record. Check
+    /// [`may_have_run`](crate::LeaseHandle::may_have_run) before you repeat a side effect.
     Held(L),
-    /// The action has run before, and must not run again. Contains the stored result, if any.
+    /// The action has run before, and must not run again. The payload, if any, is the stored result
+    /// or a [`NotKept`](crate::NotKept) marker.
     Replay(Replay),
 }
 
@@ -29,7 +31,7 @@ pub enum LeaseError {
     #[error("{}", in_progress(*.retry_after_ms, *.token))]
     InProgress {
         /// What is left of the holder's lease, in milliseconds. Zero means that the lease has
-        /// expired in a manual scope, where an operator must resolve it.
+        /// expired or was abandoned in a manual scope, where an operator must resolve it.
         retry_after_ms: u64,
         /// The name of the holder.
         holder: Holder,
@@ -81,8 +83,9 @@ fn in_progress(retry_after_ms: u64, token: Token) -> String {
 }
 
 impl LeaseError {
-    /// Whether the record is in progress under a lease that has expired, in a scope whose steal
-    /// policy is manual. No retry gets it until an operator acts.
+    /// Whether the record is in progress under a lease that has expired or was abandoned, in a
+    /// scope whose takeover policy is manual. Retries fail until the holder finishes or an operator
+    /// acts.
     #[must_use]
     pub fn is_expired(&self) -> bool {
         matches!(self, Self::InProgress { retry_after_ms: 0, .. })

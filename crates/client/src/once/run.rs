@@ -49,7 +49,8 @@ pub enum Done<T> {
     /// stored. A result is not stored if it would replay as different data ([`Once::strict`]), or
     /// exceeds its scope's maximum size ([`Event::OversizedResult`]).
     Ran(T),
-    /// Another call ran the action. Contains the stored result.
+    /// Another call, or an earlier item of the same batch, ran the action. Contains the stored
+    /// result.
     Replayed(T),
 }
 

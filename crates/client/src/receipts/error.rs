@@ -34,7 +34,8 @@ pub enum ReceiptError {
     /// then not stored, unless this transaction is retried and succeeds.
     #[error(transparent)]
     Blocked(#[from] Blocked),
-    /// The result cannot be encoded, or decoded again. The transaction was rolled back.
+    /// The result cannot be encoded, or does not decode to the same data. The transaction was
+    /// rolled back.
     #[error("rolled back: the result cannot be encoded")]
     Unencodable(#[source] CodecError),
     /// The encoded result exceeds 1 MiB. The transaction was rolled back.
