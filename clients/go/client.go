@@ -95,8 +95,8 @@ type EventKind string
 const (
 	// EventRan means that an action has run, and its record is now complete.
 	EventRan EventKind = "ran"
-	// EventReplayed means that a call did not run its action, because an earlier call had completed
-	// the record.
+	// EventReplayed means that a call did not run its action, because the record was already
+	// complete.
 	EventReplayed EventKind = "replayed"
 	// EventTookOver means that a call took over from a holder whose lease had expired or was
 	// abandoned.

@@ -26,8 +26,8 @@ func (p *Payload) clone() *Payload {
 	return &Payload{p.Type, append([]byte{}, p.Body...), maps.Clone(p.Attributes)}
 }
 
-// A Codec serializes results for storage, and deserializes them for duplicates. A decoded value
-// should equal the encoded value.
+// A Codec serializes results for storage, and deserializes them for duplicates and to check a new
+// result. A decoded value should equal the encoded value.
 type Codec interface {
 	// Encode serializes v. It returns a nil payload to store no result.
 	Encode(v any) (*Payload, error)
@@ -43,8 +43,9 @@ const (
 	unserializable = "it could not be serialized"
 )
 
-// NotKept reports whether p is a marker that was stored instead of a result, because the result was
-// too large or could not be encoded. It does not recognize the markers of the HTTP middleware.
+// NotKept reports whether p is a marker that was stored instead of a result, for example because
+// the result was too large or could not be encoded. It does not recognize the markers of the HTTP
+// middleware.
 func (p *Payload) NotKept() bool {
 	if p == nil {
 		return false

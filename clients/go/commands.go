@@ -27,7 +27,8 @@ type Grant struct {
 	Attempt    string
 	LeaseUntil ClusterTime
 	// TookOver lists the previous holders whose expired or abandoned leases this acquire took over,
-	// at most one per record.
+	// at most one per record. It is empty if Resumed is true, so use [Grant.MayHaveRun] to check
+	// for an earlier run.
 	TookOver []Predecessor
 	// Resumed means that an acquire with the same attempt ID already held this lease: the caller is
 	// back after a crash, or a response was lost. The action may have run before.
@@ -69,7 +70,8 @@ type Record struct {
 	LeaseLeft            time.Duration
 
 	// Completed is when the record was completed, and Expires is when its TTL ends. They apply only
-	// to a complete record, as does Payload, which is nil if there is no result.
+	// to a complete record, as does Payload: the result, a marker (see [Payload.NotKept]), or nil
+	// if the holder gave none.
 	Completed, Expires ClusterTime
 	Payload            *Payload
 }
@@ -99,7 +101,7 @@ func (c *Client) Complete(ctx context.Context, scope, key string, token uint64, 
 
 // Release ends the lease that token holds by deleting its record. The next caller runs the action
 // as a first attempt, and does not see MayHaveRun. If the token no longer holds the record, the
-// error matches [ErrLeaseLost].
+// error matches [ErrLeaseLost]. After a lost response, the call may return nil instead.
 func (c *Client) Release(ctx context.Context, scope, key string, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpRelease, one(scope, key), token, opts)
 	return err
@@ -107,7 +109,7 @@ func (c *Client) Release(ctx context.Context, scope, key string, token uint64, o
 
 // Abandon ends a lease immediately but keeps its record, so that the next holder sees MayHaveRun.
 // In a manual scope the record waits for an operator. If the token no longer holds the record, the
-// error matches [ErrLeaseLost].
+// error matches [ErrLeaseLost]. After a lost response, the call may return nil instead.
 func (c *Client) Abandon(ctx context.Context, scope, key string, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, one(scope, key), token, opts)
 	return err
@@ -185,7 +187,8 @@ type Waited struct {
 	// Outcome is "complete", "absent" (there is no record), "lease_expired" (the record is in
 	// progress, but its lease has ended) or "timeout" (the lease was still held when the wait ended).
 	Outcome string
-	// Payload is the result of a complete record, if it has one.
+	// Payload is the result of a complete record, a marker (see [Payload.NotKept]), or nil if the
+	// holder gave none.
 	Payload *Payload
 }
 

@@ -25,7 +25,7 @@ type Config struct {
 	// without a path. The default is the comma-separated list in TENURE_ENDPOINTS.
 	Endpoints []string
 	// Region is the client's region. Calls prefer the nearest endpoint in this region, which can
-	// serve duplicates without a round trip to the leader. The default is TENURE_REGION.
+	// serve stored results without a round trip to the leader. The default is TENURE_REGION.
 	Region string
 	// ClusterID is the ID of the only cluster that the client may use. The default is the cluster
 	// of the first node that the client reaches.
@@ -58,11 +58,11 @@ type Config struct {
 	Codec Codec
 
 	// Timeout limits one command, such as an acquire, including its retries. It does not count an
-	// action, a wait for another holder, or queueing in the client during a burst. The default is
-	// 10 s.
+	// action, or queueing in the client during a burst. The time that a call may wait for another
+	// holder is added, even in an outage. The default is 10 s.
 	Timeout time.Duration
 	// SendTimeout is how long the client waits for a node's response before it tries another node.
-	// It does not count a wait for another holder. The default is 4 s.
+	// The time that the request may wait for another holder is added. The default is 4 s.
 	SendTimeout time.Duration
 	// DialTimeout is the time limit for connecting to a node. The default is 1 s.
 	DialTimeout time.Duration

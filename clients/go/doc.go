@@ -9,7 +9,7 @@
 //   - [Once] runs one action, and [OnceMany] the actions for a poll of a queue.
 //   - [Client.Lock] is a mutex or a semaphore, and with [Client.Holders] a leader election.
 //   - [Client.Hold] and [Client.Lease] hold a record with heartbeats, for a job.
-//   - [Client.Acquire], [Client.Complete] and the other commands send one request each.
+//   - [Client.Acquire], [Client.Complete] and the other commands leave the heartbeats to you.
 //
 // Package tenure/idempotency is a middleware for net/http, module tenure/tenuregocron serves gocron,
 // and package tenure/tenuretest starts a cluster for a test.

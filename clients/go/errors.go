@@ -139,7 +139,7 @@ func (e *InProgressError) Is(target error) bool { return target == ErrInProgress
 type AlreadyCompleteError struct {
 	// Token is the fencing token of the holder that completed the record.
 	Token uint64
-	// Payload is the stored result, or nil if the record has no result. If the result could not be
+	// Payload is the stored result, or nil if the holder gave none. If the result could not be
 	// stored, Payload is a marker instead: see [Payload.NotKept].
 	Payload            *Payload
 	Completed, Expires ClusterTime
@@ -152,8 +152,8 @@ func (e *AlreadyCompleteError) Error() string { return ErrAlreadyComplete.Error(
 // Is makes [errors.Is] match this error with [ErrAlreadyComplete].
 func (e *AlreadyCompleteError) Is(target error) bool { return target == ErrAlreadyComplete }
 
-// Decode deserializes the stored result into the value to which v points. If the record has no
-// result, v is unchanged. An error matches [ErrNotKept] or [ErrUnreadable].
+// Decode deserializes the stored result into the value to which v points. If e.Payload is nil, v is
+// unchanged. An error matches [ErrNotKept] or [ErrUnreadable].
 func (e *AlreadyCompleteError) Decode(v any) error {
 	return decode(e.codec, e.Payload, v)
 }
@@ -202,10 +202,10 @@ func (e *LeaseLostError) Error() string {
 // Is makes [errors.Is] match this error with [ErrLeaseLost].
 func (e *LeaseLostError) Is(target error) bool { return target == ErrLeaseLost }
 
-// A TooLargeError means that a result was refused for its size. After a Complete call, the lease is
-// still held, so you can retry with a smaller result. [OnceMany] and [OnceTogether] instead
-// complete the record with a marker, so that duplicates get [ErrNotKept]. A result that exceeds
-// only its scope's limit is replaced by that marker without an error.
+// A TooLargeError means that a result was refused for its size. A Complete call then does not end
+// the lease, so you can retry with a smaller result. [OnceMany] and [OnceTogether] instead complete
+// the record with a marker, so that duplicates get [ErrNotKept]. A result that exceeds only its
+// scope's limit is replaced by that marker without an error.
 type TooLargeError struct {
 	// Size and Limit are the payload's size and the maximum, in bytes. Limit is 0 if a gateway
 	// refused the request without naming its limit.

@@ -69,8 +69,8 @@ func (c *Client) Lease(ctx context.Context, scope, key string, opts ...Option) (
 
 // LeaseAll atomically acquires up to 16 records, either all of them or none, and keeps their lease
 // alive with heartbeats. A positive [WithWait] is an error. The caller must end the lease, which
-// applies to all its records. If only some of the records are complete, or they were completed by
-// different holders, the error is a [RefusedError] with the code "partly_complete".
+// applies to all its records. If no record is held, but only some are complete, or their results or
+// tokens differ, the error is a [RefusedError] with the code "partly_complete".
 func (c *Client) LeaseAll(ctx context.Context, names []Name, opts ...Option) (*Lease, error) {
 	o, err := c.options(opts)
 	if err != nil {
@@ -177,8 +177,8 @@ func (l *Lease) Name() Name { return firstName(&l.records) }
 // resumed with [WithAttempt] keeps its token.
 func (l *Lease) Token() uint64 { return l.grant.Token }
 
-// Grant returns the cluster's response that granted the lease, which lists the previous holders
-// that it took over from.
+// Grant returns the cluster's response that granted the lease. Unless the lease was resumed, the
+// response lists the previous holders that it took over from.
 func (l *Lease) Grant() Grant { return *l.grant }
 
 // MayHaveRun reports whether an earlier attempt may have had the action's effect, for example
@@ -213,7 +213,8 @@ func (l *Lease) Keep() {
 
 // Release ends the lease by deleting its record, even if an earlier attempt may have run, and stops
 // trying to store a pending result. The next caller runs the action as a first attempt. If the
-// record is already complete or was taken over, it stays, and the error matches [ErrLeaseLost].
+// record is already complete, taken over or gone, nothing changes, and the error matches
+// [ErrLeaseLost]. After a lost response, the call may return nil instead.
 //
 // It also works with a context that has already ended. If ctx ends during the call, or the cluster
 // does not answer in time, the release continues in the background. With [WithAttempt], the call
@@ -275,7 +276,8 @@ func (l *Lease) Close() error {
 //	any other, with [WithOnError]                          as given
 //	any other                                              Release; Abandon if MayHaveRun or manual
 //
-// If a [Transaction] has written or found a receipt, the lease is abandoned instead of released.
+// If a [Transaction] has found a receipt or may have committed one, the lease is abandoned instead
+// of released.
 //
 // End does nothing after Complete, Release or an earlier End, with one exception: if Complete's
 // result was refused as too large or invalid, End completes the record with a marker, so that

@@ -23,10 +23,11 @@ type Result[T any] struct {
 // The action runs on the caller's goroutine. Its context is [Lease.Context], which is cancelled
 // when the lease is lost. If it returns an error or panics, nothing is stored, and by default the
 // next call runs it again: see [Lease.End]. If the process dies or loses its lease, a later call
-// takes over, and sees [Lease.MayHaveRun]. In a manual scope, both cases wait for an operator.
+// within the record's TTL takes over, and sees [Lease.MayHaveRun]. In a manual scope, both cases
+// wait for an operator.
 //
-// If the action succeeds, its result is stored even if ctx has ended meanwhile. If the result
-// cannot be stored in time, Once returns the value and a [NotRecordedError].
+// If the action succeeds, its result is stored even if ctx has ended meanwhile. If storing the
+// result fails or times out, Once returns the value and a [NotRecordedError].
 func Once[T any, K Key](ctx context.Context, c *Client, scope string, key K, action func(context.Context, *Lease) (T, error), opts ...Option) (Result[T], error) {
 	if hooks := c.cluster.Telemetry.Load(); hooks != nil {
 		return watchOnce(ctx, hooks.Watch(ctx, "once", scope), c, scope, KeyOf(key), action, opts)

@@ -39,9 +39,9 @@ type options struct {
 // crash. The default is 30 s.
 func WithLease(d time.Duration) Option { return func(o *options) { o.lease = d } }
 
-// WithTTL sets how long the record is stored. The TTL starts at the acquire, and restarts at
-// completion. A duplicate that arrives after a completed record's TTL runs the action again. The
-// default is 24 h.
+// WithTTL sets how long the record is stored after completion. After that time, a duplicate runs
+// the action again. The default is 24 h. An unfinished record expires no sooner than d after its
+// acquire.
 func WithTTL(d time.Duration) Option { return func(o *options) { o.ttl = &d } }
 
 // WithWait lets a call wait up to d for another holder, before it fails with [ErrInProgress].

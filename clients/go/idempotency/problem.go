@@ -24,8 +24,8 @@ type Problem struct {
 	// ResponseStatus is the HTTP status of the original response, if Code is "response_not_kept".
 	// It is 0 if that status is unknown.
 	ResponseStatus int `json:"response_status,omitempty"`
-	// Expired means that the lease has expired in a manual scope, so that retries fail until an
-	// operator resolves the record.
+	// Expired means that the lease has expired or was abandoned in a manual scope, so that retries
+	// fail until its holder finishes or an operator resolves the record.
 	Expired bool `json:"expired,omitempty"`
 
 	leaseLeft time.Duration

@@ -10,9 +10,9 @@ import (
 
 // Transact runs body in a transaction of any database library. If ctx belongs to a request with a
 // lease, the transaction has a receipt (the row that records a committed transaction), as in
-// [tenure.Transact]: if an earlier attempt has committed, body does not run, and the stored result
-// is returned. Without a lease, it is an ordinary transaction. So one handler serves requests with
-// and without a key, and runs in unit tests.
+// [tenure.Transact]: if an earlier attempt left that receipt, body does not run, and the stored
+// result is returned. Without a lease, it is an ordinary transaction. So one handler serves
+// requests with and without a key, and runs in unit tests.
 //
 // The body must not end tx. Name each further transaction of a request with [tenure.WithStep].
 func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...tenure.Option) (T, error) {

@@ -93,8 +93,8 @@ type Locker struct {
 }
 
 // NewLocker returns a locker under which two runs of a job never overlap, and start at least gap
-// apart, unless the instance of the first run has died or lost its lease. After an interrupted or
-// failed run (see [Locker.Task]), the gap lasts at most one more day.
+// apart, unless the instance of the first run has died or lost its lease. An interrupted or failed
+// run (see [Locker.Task]) blocks the next run for at most a day, even if gap is longer.
 //
 // Instances reach the same tick at slightly different times, and a short job can finish before the
 // last instance tries to run it. So make gap longer than the clock skew between instances, and
