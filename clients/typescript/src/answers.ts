@@ -64,7 +64,10 @@ export interface TookOver {
   readonly acquiredMs: number;
 }
 
-/** The response to a successful acquire: the caller holds the lease, and must run the action. */
+/**
+ * The response to a successful acquire: the caller holds the lease, and can run the action. If
+ * `resumed` or `tookOver` is set, the action may have run before.
+ */
 export interface Acquired {
   readonly outcome: "acquired";
   readonly token: number;

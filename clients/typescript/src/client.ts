@@ -166,10 +166,10 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Calls `fn` once with the items whose keys it could acquire, if any, such as for a bulk insert.
-   * `fn` returns one result per item, in order, or nothing. If it throws, its leases are abandoned
-   * or left to expire, so their next holders see `mayHaveRun`. The error is reported in the items'
-   * outcomes, and is not rethrown.
+   * Calls `fn` once with the first item of each key that it could acquire, if any, such as for a
+   * bulk insert. `fn` returns one result per item that it got, in order, or nothing. If it throws,
+   * its leases are abandoned or left to expire, so their next holders see `mayHaveRun`. The error
+   * is reported in the items' outcomes, and is not rethrown.
    */
   async onceTogether<Item, T = undefined>(
     scope: string,
@@ -246,9 +246,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Watches a lock: yields its current holder, or null if it is free, and then each change. It may
-   * skip a short-lived holder, and on a semaphore it watches only slot 0. It throws if the cluster
-   * stays unreachable, which can take 10 s plus `timeoutMs` to detect.
+   * Watches a lock: yields its current holder, or null if there is no unexpired lease, and then
+   * each change. It may skip a short-lived holder, and on a semaphore it watches only slot 0. It
+   * throws if the cluster stays unreachable, which can take 10 s plus `timeoutMs` to detect.
    */
   holders(scope: string, key: Key, options: CallOptions = {}): AsyncGenerator<Holder | null> {
     return this.#locks.holders(scope, key, options);

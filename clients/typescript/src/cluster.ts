@@ -56,9 +56,9 @@ export interface Event {
 /** The options of a single call. */
 export interface CallOptions {
   /**
-   * The time limit for each command of the call, including its retries. It excludes the action, the
-   * wait for another holder, and queueing in the client during a burst. The default is the client's
-   * `timeoutMs`, which is 10 s by default.
+   * The time limit for each command of the call, including its retries. It excludes the action, and
+   * queueing in the client during a burst. The call's `waitMs` is added, even in an outage. The
+   * default is the client's `timeoutMs`, which is 10 s by default.
    */
   readonly timeoutMs?: number | undefined;
   /**

@@ -13,8 +13,8 @@ import type { Payload, Replay } from "./answers.js";
 export class TenureError extends Error {
   override readonly name: string = "TenureError";
   /**
-   * Whether the failed write may have committed, or may still commit. After {@link NotRecorded}, a
-   * background retry can store the result even if this is false.
+   * Whether the failed write may have committed, or may still commit. Even if this is false, the
+   * client may still store a result or end a lease in the background, as after {@link NotRecorded}.
    */
   readonly canCommit: boolean = false;
 }
@@ -148,7 +148,7 @@ export class LeaseLost extends TenureError {
 
 /**
  * No node accepted the request before the deadline. Nothing has changed, and the call can be
- * retried.
+ * retried. A `Lease` may still retry its complete or release in the background.
  */
 export class Unavailable extends TenureError {
   override readonly name = "Unavailable";
@@ -211,7 +211,7 @@ export class AlreadyInProgress extends TenureError {
 
 /**
  * No lease was granted, because an earlier call has completed the record. `replay` has the stored
- * result, if there is one.
+ * result, if there is one, or a marker for a dropped result (see {@link Payload}).
  */
 export class AlreadyComplete extends TenureError {
   override readonly name = "AlreadyComplete";
@@ -232,8 +232,8 @@ export class ReceiptError extends TenureError {
 /**
  * Throw this from an action whose side effect may have happened, for example after a timeout.
  *
- * The lease is then left to expire instead of being released. The next holder sees `mayHaveRun`,
- * and can check for the side effect before it repeats it.
+ * The lease is then left to expire instead of being released. The next holder within the TTL sees
+ * `mayHaveRun`, and can check for the side effect before it repeats it.
  */
 export class Unsure extends Error {
   override readonly name = "Unsure";

@@ -50,7 +50,8 @@ export interface FastifyIdempotency<R> {
   drain(): Promise<void>;
   /**
    * Returns the scope and key of the record that stores the response to an `Idempotency-Key` of
-   * `principal`, the authenticated user or tenant. Use them to look up the record.
+   * `principal`, the authenticated user or tenant. Use them to look up the record. Pass `key`
+   * without the header's double quotes and escapes.
    */
   nameOf(principal: string, key: string): Promise<{ scope: string; key: string }>;
 }

@@ -175,8 +175,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Marks the action's side effect as possible. If the action then ends without a result, the lease
-   * is left to expire instead of being released, and the next holder sees `mayHaveRun`. Storing a
-   * result and calling {@link release} still work.
+   * is left to expire instead of being released, and the next holder within the TTL sees
+   * `mayHaveRun`. Storing a result and calling {@link release} still work.
    */
   keep(): void {
     this.#isKept = true;
@@ -299,8 +299,8 @@ export class Lease implements AsyncDisposable {
    *
    * If the cluster does not confirm the result in time, this method throws, and the client keeps
    * retrying in the background. If it throws because the payload is too large (`PayloadTooLarge`)
-   * or invalid, call it again with another payload. If you end the lease instead, the record is
-   * completed without a result, and duplicates get `NoResult`.
+   * or invalid, call it again with another payload. If you end the lease after such a refusal, the
+   * record is completed without a result, and duplicates get `NoResult`.
    */
   async complete(
     payload: Payload | null = null,

@@ -87,8 +87,9 @@ export interface Lock {
 export interface HeldLock extends Lock {
   /**
    * Whether the previous holder may have stopped without releasing the lock, for example in a
-   * crash. A callback that throws normally releases the lock, so the next holder sees false. Unlike
-   * `tookOver`, this is also true if the response that reported the takeover was lost.
+   * crash. It is false once that holder's record has outlived its TTL, 24 h from its acquire. An
+   * ordinary error in a callback releases the lock, except in a manual scope. Unlike `tookOver`,
+   * `mayHaveRun` is also true if the response that reported the takeover was lost.
    */
   readonly mayHaveRun: boolean;
 }

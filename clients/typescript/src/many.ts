@@ -45,7 +45,7 @@ export interface ManyOptions<Item, T> extends Omit<
 > {
   /**
    * Returns a hash of an item, as 16 to 128 hex digits. An item fails if its key was completed with
-   * a different hash.
+   * a different hash, or if this call's first item with that key has a different hash.
    */
   readonly fingerprint?: ((item: Item) => string | Promise<string>) | undefined;
   /**
@@ -77,8 +77,9 @@ export interface ManyOutcome<T> {
   /** The outcome of each item, in the order of the items. */
   readonly outcomes: readonly ItemOutcome<T>[];
   /**
-   * The number of leading items whose records are complete. A consumer may acknowledge these items,
-   * and must have the rest redelivered. Items that joined a request's transaction count before it
+   * The number of leading items that are done. A consumer may acknowledge these items, and must
+   * have the rest redelivered. An item whose result is too large or cannot be encoded counts even
+   * if its record is not complete yet. Items that joined a request's transaction count before it
    * commits.
    */
   readonly committable: number;
@@ -300,7 +301,10 @@ export class Many<Item, T> {
   }
 }
 
-/** Whether the item's record is complete, if only with a mark that its result is not kept. */
+/**
+ * Whether the item needs no redelivery. The mark that its result is not kept may still be on its
+ * way.
+ */
 function isDone<T>({ error, outcome }: ItemOutcome<T>): boolean {
   const isMarked = error instanceof ResultTooLarge || error instanceof ResultNotSerializable;
   return outcome === "replayed" || (outcome === "ran" && (error === undefined || isMarked));

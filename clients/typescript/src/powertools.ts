@@ -6,10 +6,12 @@
  *     export const handler = makeIdempotent(pay, { persistenceStore });
  *
  * Each idempotency record becomes a Tenure record. INPROGRESS is an acquire, whose lease is the time
- * that the invocation has left. COMPLETED is a complete with the response as its payload. An error
- * ends the lease as it does in `once`. The hash of payload validation is the fingerprint. If an
- * invocation has lost its lease, its token is refused, so it cannot overwrite the result of the next
- * one. A database cannot prevent this.
+ * that the invocation has left. COMPLETED is a complete with the response as its payload.
+ * Powertools does not pass errors to this layer, so every error, even an `Unsure`, ends the lease
+ * as an ordinary error does in `once`. To let the lease expire instead, call
+ * `persistenceStore.lease?.keep()`. The hash of payload validation is the fingerprint. If an
+ * invocation has lost its lease, its token is refused, so it cannot overwrite the result of the
+ * next one. A database cannot prevent this.
  */
 
 import type { JSONValue } from "@aws-lambda-powertools/commons/types";

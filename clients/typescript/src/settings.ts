@@ -24,21 +24,22 @@ const LOCK_CONNECTIONS = 128;
 export interface ClientOptions {
   /**
    * The time limit for one command, such as an acquire, including its retries: 10 s by default. It
-   * excludes the action, the wait for another holder, and queueing in the client during a burst.
+   * excludes the action, and queueing in the client during a burst. A call's `waitMs` is added,
+   * even in an outage.
    */
   readonly timeoutMs?: number;
   /** The display name of the holder. The default is the host name and the process id. */
   readonly holder?: string;
   /**
-   * How long the client waits for a node's response before it retries: 4 s by default. Time spent
-   * waiting for another holder does not count.
+   * How long the client waits for a node's response before it retries: 4 s by default. The time
+   * that the request may wait for another holder is added.
    */
   readonly sendTimeoutMs?: number;
   /** The time limit for connecting to a node and checking its cluster ID: 1 s by default. */
   readonly dialTimeoutMs?: number;
   /**
    * How long the client keeps trying to store a result, even after its call has thrown: 5 min by
-   * default.
+   * default. It does not apply to `client.complete` or `client.batch`.
    */
   readonly recordWithinMs?: number;
   /**

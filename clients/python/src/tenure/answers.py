@@ -39,7 +39,7 @@ class At:
 @dataclass(frozen=True)
 class Payload:
     """The stored form of an action's result: bytes, a media type and string attributes. A record
-    that was completed without a result has None instead, which differs from an empty payload."""
+    that was completed without a payload has None instead, which differs from an empty payload."""
 
     body: bytes = b""
     """The bytes of the result, at most 1 MiB."""
@@ -79,7 +79,8 @@ class TookOver:
 @dataclass(frozen=True)
 class Acquired:
     """A successful acquire: the caller holds the lease on the record. Run the action, and then
-    complete or release the record with ``token``."""
+    complete or release the record with ``token``. If ``resumed`` or ``took_over`` is set, the
+    action may have run before."""
 
     token: int
     """The fencing token, which is larger than that of every earlier holder."""
@@ -87,7 +88,7 @@ class Acquired:
     """When the lease expires unless it is extended, in milliseconds of cluster time."""
     ttl_until_ms: int
     """When the record expires if it is not completed, in milliseconds of cluster time. A lease that
-    lasts longer keeps the record, and completing it restarts the TTL. Under the manual takeover
+    lasts longer keeps the record, and a complete restarts the TTL. Under the manual takeover
     policy, this time never comes."""
     resumed: bool
     """Whether an earlier request with the same attempt ID had already acquired this lease. If so,
@@ -160,9 +161,8 @@ class InProgress:
     so, the key is being reused for a different request."""
     at: At
     expired: bool = False
-    """Whether the holder's lease has expired or was abandoned under the manual takeover policy,
-    which forbids automatic takeovers. Retries then fail until that holder finishes or an operator
-    resolves the record."""
+    """Whether the holder's lease has expired or was abandoned in a scope whose takeover policy is
+    manual. Retries then fail until that holder finishes or an operator resolves the record."""
 
 
 @quick_init
@@ -265,7 +265,7 @@ class RecordInProgress:
     """The milliseconds left on the lease."""
     ttl_until_ms: int
     """When the record expires if it is not completed, in milliseconds of cluster time. A lease that
-    lasts longer keeps the record, and completing it restarts the TTL. Under the manual takeover
+    lasts longer keeps the record, and a complete restarts the TTL. Under the manual takeover
     policy, this time never comes."""
     fingerprint: str | None
     """The hash of the request that the holder gave, if any."""

@@ -110,10 +110,11 @@ class Idempotency:
             await _attend(self._background.start(self._serve(scope, principal, receive, send)))
 
     async def drain(self) -> None:
-        """Shuts down gracefully: waits until the handlers of deduplicated requests have finished
+        """Prepares for a shutdown: waits until the handlers of deduplicated requests have finished
         and tried to store their responses, and then closes the client. Meanwhile, new requests that
-        would be deduplicated get 503. The ASGI lifespan shutdown does this automatically, so call
-        it only if your application has no lifespan, as in Django."""
+        would be deduplicated get 503. After the call returns, they are served again. The ASGI
+        lifespan shutdown drains automatically, so call this method only if your application has no
+        lifespan, as in Django."""
         with self._gate.draining():
             await self._background.ended()
             await self._client.aclose()

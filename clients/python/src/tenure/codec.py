@@ -42,9 +42,10 @@ class Codec(Protocol):
         ``value`` cannot be encoded: ``once`` then raises :class:`ResultNotSerializable`."""
 
     def decode(self, payload: Payload | None) -> Any:
-        """Deserializes a stored result for a duplicate call. ``payload`` is None if the record has
-        no payload. Raise any exception if the payload cannot be decoded: ``once`` then raises
-        :class:`NoResult`, except that for a None payload its result is None."""
+        """Deserializes a result: for a duplicate call, and as a check on the first run. ``payload``
+        is None if the record has no payload. Raise any exception if the payload cannot be decoded:
+        a duplicate ``once`` then raises :class:`NoResult`, except that for a None payload its
+        result is None."""
 
 
 class ReadBackError(TypeError, ValueError):
@@ -218,8 +219,8 @@ def mark(error: BaseException) -> Payload:
 
 def is_mark(payload: Payload | None) -> bool:
     """Returns whether ``payload`` is the placeholder that is stored instead of a result which was
-    too large or could not be encoded. Returns False for None, which means that the record has no
-    payload."""
+    too large or could not be encoded without loss. Returns False for None, which means that the
+    record has no payload."""
     return payload is not None and (payload.type == NO_RESULT or UNWRITTEN in payload.attributes)
 
 

@@ -20,8 +20,8 @@ class TenureError(Exception):
 
     can_commit: bool = False
     """True if the failed command may have committed, or may still commit. False if it was refused
-    and changed nothing. After :class:`NotRecorded`, a background retry may store the result in
-    either case."""
+    and changed nothing. In either case, the client may still store a result or end a lease in the
+    background, as after :class:`NotRecorded`."""
 
     _throttled: str | None = None
     """Why a node has throttled this caller: "rate_limit" or "unauthenticated"."""
@@ -132,7 +132,7 @@ class LeaseLost(TenureError):
       take over.
     - "released" or "abandoned": this holder has ended the lease itself.
 
-    ``current_token`` is the fencing token that took over or completed the record, if known.
+    ``current_token`` is the record's fencing token, if known. It may be the caller's own.
     """
 
     def __init__(self, reason: str, current_token: int | None = None) -> None:
@@ -143,7 +143,8 @@ class LeaseLost(TenureError):
 
 class Unavailable(TenureError):
     """The request was not served, for example because no node accepted it in time, or the client is
-    shutting down. That request changed nothing, so it is safe to retry."""
+    shutting down. That request has changed nothing, so it is safe to retry. A lease may still retry
+    its complete, release or abandon in the background."""
 
 
 class OutcomeUnknown(TenureError):
@@ -173,10 +174,10 @@ class AlreadyInProgress(TenureError):
     retry later.
 
     ``holder`` is that caller's display name, and ``retry_after_ms`` is the number of milliseconds
-    left on its lease (for a receipt, they are always empty and 1000). ``fingerprint_differs`` means
-    that the other caller uses the key for a different request. ``expired`` means that its lease has
-    expired in a manual scope, which forbids takeovers: retries then fail until that caller finishes
-    or an operator resolves the record.
+    left on its lease (for a receipt, they are "" and 1000). ``fingerprint_differs`` means that the
+    other caller uses the key for a different request. ``expired`` means that its lease has expired
+    in a manual scope, which forbids takeovers: retries then fail until that caller finishes or an
+    operator resolves the record.
     """
 
     def __init__(
@@ -217,10 +218,10 @@ class Unsure(Exception):
     """Raise this exception from an action that failed but may have had its side effect, for example
     after a timeout.
 
-    The client then lets the lease expire, and the next holder sees ``may_have_run``, so it can
-    check before it repeats the side effect. After an ordinary exception, the client may instead
-    delete the record (see ``on_error``), so that the next caller runs the action as if it were the
-    first::
+    The client then lets the lease expire, and the next holder within the TTL sees ``may_have_run``,
+    so it can check before it repeats the side effect. After an ordinary exception, the client may
+    instead delete the record (see ``on_error``), so that the next caller runs the action as if it
+    were the first::
 
         try:
             return provider.charge(order, timeout=5)
@@ -290,7 +291,7 @@ class NoResult(TenureError):
     action again.
 
     Either the codec cannot decode the stored ``payload``, or the result was too large or could not
-    be encoded, in which case the error is the subclass :class:`ResultNotKept`.
+    be encoded without loss, in which case the error is the subclass :class:`ResultNotKept`.
     """
 
     def __init__(self, detail: str, payload: Payload | None) -> None:
@@ -300,5 +301,5 @@ class NoResult(TenureError):
 
 class ResultNotKept(NoResult):
     """An earlier call has completed the action, but its result was not stored, because it was too
-    large or could not be encoded. Do not run the action again. ``once_many`` also uses this error
-    for a stored result that cannot be decoded."""
+    large or could not be encoded without loss. Do not run the action again. ``once_many`` also uses
+    this error for a stored result that cannot be decoded."""

@@ -54,9 +54,10 @@ class Idempotency:
         vars(app).update(wsgi_app=self._keep_body, dispatch_request=self._dispatch_once)
 
     def drain(self) -> None:
-        """Shuts down gracefully: blocks until the views of deduplicated requests have finished and
-        tried to store their responses, and then closes the client. Meanwhile, new requests that
-        would be deduplicated get 503. Do not call it from a view, which would wait for itself."""
+        """Prepares for a shutdown: blocks until the views of deduplicated requests have finished
+        and tried to store their responses, and then closes the client. Meanwhile, new requests that
+        would be deduplicated get 503. After the call returns, they are served again. Do not call it
+        from a view, which would wait for itself."""
         self._middleware.drain()
 
     def _keep_body(self, environ: wsgi.Environ, start: wsgi.Start) -> Iterable[bytes]:

@@ -68,8 +68,8 @@ class Held:
     @property
     def took_over(self) -> TookOver | None:
         """The previous holder, if this lease took over from one whose lease expired or was
-        abandoned, and otherwise None. To decide whether the action may already have run, use
-        :attr:`may_have_run`, which also covers a resumed attempt."""
+        abandoned. None otherwise, and always for a resumed attempt, as after a lost response. To
+        decide whether the action may already have run, use :attr:`may_have_run`."""
         return self.acquired.took_over
 
     @property
@@ -102,7 +102,7 @@ class Held:
     def keep(self) -> None:
         """Makes the lease expire by itself if the action or ``with`` block ends without a result,
         instead of being released or abandoned at once. Other callers are blocked until it expires
-        (in a manual scope, until an operator resolves it), and the next holder sees
+        (in a manual scope, until an operator resolves it), and the next holder within the TTL sees
         ``may_have_run``. Call this method if work may continue in the background. If the action
         returns a result, that is still stored."""
         self._holding.keep()

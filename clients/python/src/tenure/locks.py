@@ -63,10 +63,12 @@ class HeldLock:
         """The semaphore slot that is held, from 0 to ``limit - 1``. It is 0 for a plain lock."""
         self.took_over: TookOver | None = grant.took_over
         """The previous holder, if its lease expired or was abandoned instead of being released.
-        Otherwise None."""
+        None otherwise, or if the response that reported the takeover was lost: see
+        :attr:`may_have_run`."""
         self.may_have_run = lease.may_have_run
-        """Whether an earlier holder may have left its work unfinished, because it did not release
-        the lock."""
+        """Whether the previous holder may have left its work unfinished, because it did not release
+        the lock. False once that holder's record has outlived its TTL, 24 hours from its
+        acquire."""
 
     def check(self) -> None:
         """Raises :class:`LeaseLost` if the lock is lost, may have expired, or was released. It

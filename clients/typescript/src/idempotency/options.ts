@@ -107,8 +107,8 @@ export interface IdempotencyOptions<R = unknown> {
   /**
    * A database adapter or a `pg.Pool` that turns on whole-request receipts. The handler of each
    * deduplicated request then runs in a transaction, which `transactionOf` returns, and its
-   * response is committed together with its writes. A status of 400 or above rolls the writes back,
-   * and by default so do 307 and 308.
+   * response is committed together with its writes in that transaction. A status of 400 or above
+   * rolls the writes back, and by default so do 307 and 308.
    */
   readonly receipt?: Db;
   /**

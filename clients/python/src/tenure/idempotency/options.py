@@ -81,8 +81,8 @@ class Options:
     transaction, a larger success is rolled back instead."""
     unstored_headers: Collection[str] = ("set-cookie",)
     """The response headers that are not stored, and so are missing from a replay, in addition to
-    ``Date`` and hop-by-hop headers. The default omits ``Set-Cookie``, because a replay could
-    restore a session that has ended. Your list replaces that default."""
+    ``Date`` and hop-by-hop headers. The default is ``Set-Cookie``, because a replay could restore a
+    session that has ended. Your list replaces that default."""
     store: Callable[[Reply], bool] | None = None
     """Decides from the whole response whether to store it, instead of ``stores``. For a body over
     ``response_limit``, ``stores`` still decides."""

@@ -84,7 +84,7 @@ class Client(Settings):
     - ``follow_leader``: whether to send requests directly to the leader, even if it is not among
       the endpoints. The default is true. An ``https://`` endpoint turns this off.
     - ``region`` (or TENURE_REGION): sends calls to the nearest endpoint in this region, which
-      serves duplicates without a round trip to the leader.
+      serves stored results without a round trip to the leader.
     - ``codec``: serializes the results of :meth:`once`. The default is JSON.
     - ``strict_results``: raises :class:`ResultNotSerializable` for a result that fails the
       read-back check (see :class:`Json` and :class:`Codec`). By default, that is logged and counted
