@@ -3,8 +3,8 @@ package tenure;
 import java.util.Optional;
 
 /**
- * The response to a successful acquire: the caller holds the key's lease, and should run the
- * action. Times are milliseconds on the cluster's clock, which can lag behind Unix time.
+ * The response to a successful acquire: the caller holds the key's lease, and can run the action.
+ * Times are milliseconds on the cluster's clock, which can lag behind Unix time.
  *
  * @param token the fencing token, which later commands on this lease must pass
  * @param leaseUntilMs when the lease expires, unless it is extended

@@ -87,8 +87,9 @@ public final class AsyncTenure {
 
   /**
    * Deduplicates a batch: runs an asynchronous action for each item whose key is neither completed
-   * nor held by another caller, and stores each result. The actions run one after another, and a
-   * failure affects only its own item. The future has one outcome per item, in order.
+   * nor held by another caller, and stores each result. Items with the same key run once. The
+   * actions run one after another, and a failure affects only its own item. The future has one
+   * outcome per item, in order.
    */
   public <I, T> CompletableFuture<Outcomes<T>> onceMany(
       Items<I> items,
@@ -101,10 +102,10 @@ public final class AsyncTenure {
 
   /**
    * Deduplicates a batch with one asynchronous action, such as a bulk insert, for all items whose
-   * keys are neither completed nor held by another caller. The future has one outcome per item, in
-   * order. If the action fails, the future still succeeds: each of the action's items has that
-   * error, and its record stays regardless of {@link Options#onError}, so the next holder sees
-   * {@code mayHaveRun()} as true.
+   * keys are neither completed nor held by another caller. The action gets only the first item with
+   * each key. The future has one outcome per item, in order. If the action fails, the future still
+   * succeeds: each of the action's items has that error, and its record stays regardless of {@link
+   * Options#onError}, so the next holder sees {@code mayHaveRun()} as true.
    */
   public <I, T> CompletableFuture<Outcomes<T>> onceTogether(
       Items<I> items,
@@ -118,7 +119,8 @@ public final class AsyncTenure {
   /**
    * Tries to acquire the lease of the key {@code name}. The future's value is a {@link Lease},
    * which is renewed in the background until you end it; a {@link Replay} if the key has already
-   * completed; or {@link InProgress} if another caller holds the lease.
+   * completed; or {@link InProgress} if another caller still holds the lease after {@link
+   * Options#waitUpTo}.
    */
   public CompletableFuture<Leased> tryLease(Name name, Options options) {
     return claim(name, options, (leased, call) -> offer(leased, call));
@@ -126,8 +128,9 @@ public final class AsyncTenure {
 
   /**
    * Acquires the lease of the key {@code name}, and renews it in the background until you complete,
-   * release or close it. The future fails with {@link InProgressException} if another caller holds
-   * the lease, and with {@link AlreadyCompleteException} if the key has already completed.
+   * release or close it. The future fails with {@link InProgressException} if another caller still
+   * holds the lease after {@link Options#waitUpTo}, and with {@link AlreadyCompleteException} if
+   * the key has already completed.
    */
   public CompletableFuture<Lease> lease(Name name, Options options) {
     return claim(name, options, (leased, call) -> offer(Claim.leaseOf(leased), call));
@@ -178,20 +181,20 @@ public final class AsyncTenure {
 
   /**
    * Watches who holds the lock {@code name}, as for leader election. The listener receives the
-   * current holder, or empty if the lock is free, and then the changes, one call at a time. A
-   * short-lived holder may be skipped. The future never succeeds: cancel it to stop watching. It
-   * fails if a request fails, as in an outage, or if the listener throws. On a semaphore, only slot
-   * 0 is watched.
+   * current holder, or empty if the lock has no unexpired lease, and then the changes, one call at
+   * a time. A short-lived holder may be skipped. The future never succeeds: cancel it to stop
+   * watching. It fails if a request fails, as in an outage, or if the listener throws. On a
+   * semaphore, only slot 0 is watched.
    */
   public CompletableFuture<Void> holders(Name name, Consumer<Optional<LockHolder>> listener) {
     return new HolderWatch(cluster, name).forEach(requireNonNull(listener, "listener"));
   }
 
   /**
-   * Sends one low-level acquire for the key {@code name}. The outcome is {@link Acquired} with a
-   * fencing token, {@link Replay} if the key has already completed, or {@link InProgress} if
-   * another caller holds it. The lease is not renewed automatically: call {@code extend}, and then
-   * {@code complete} or {@code release}.
+   * Tries to acquire the lease of the key {@code name}, as a low-level command. The outcome is
+   * {@link Acquired} with a fencing token, {@link Replay} if the key has already completed, or
+   * {@link InProgress} if another caller holds it. The lease is not renewed automatically: call
+   * {@code extend}, and then {@code complete} or {@code release}.
    */
   public CompletableFuture<AcquireOutcome> acquire(Name name, Options options) {
     return acquiring(() -> Target.one(name), options, cluster.commands::acquireOne);
@@ -199,9 +202,9 @@ public final class AsyncTenure {
 
   /**
    * Stores {@code payload}, which may be null, as the result of the key {@code name}, and ends its
-   * lease. Duplicates then get that result. {@code token} is the fencing token from {@code
-   * acquire}. The future fails with {@link LeaseLostException} if the token is stale, as after a
-   * takeover.
+   * lease. Duplicates then get that result; repeating the call does not replace it. {@code token}
+   * is the fencing token from {@code acquire}. The future fails with {@link LeaseLostException} if
+   * the token is stale, as after a takeover.
    */
   public CompletableFuture<Completed> complete(
       Name name, long token, Payload payload, Options options) {
@@ -269,7 +272,8 @@ public final class AsyncTenure {
 
   /**
    * Atomically stores {@code payload}, which may be null, as the result of all the keys in {@code
-   * names}, and ends their leases. {@code token} is the fencing token from {@code acquireAll}.
+   * names}, and ends their leases. Repeating the call does not replace the result. {@code token} is
+   * the fencing token from {@code acquireAll}.
    */
   public CompletableFuture<Completed> completeAll(
       List<Name> names, long token, Payload payload, Options options) {

@@ -20,29 +20,29 @@ import java.util.concurrent.TimeoutException;
  */
 public enum Cause {
   /**
-   * The action never started, so it had no side effect. The record is deleted, unless an earlier
-   * attempt may have run the action or the lease has used a SQL receipt. The lease is then expired
-   * at once, and its record stays.
+   * The action never started, so it had no side effect. The record is deleted. If an earlier
+   * attempt may have run the action, or a {@code transaction} call on the lease has found a SQL
+   * receipt or may have committed one, the lease is instead expired at once, and its record stays.
    */
   NOT_BEGUN,
   /**
    * The action threw an ordinary exception, or its lease was closed without a result. By default
    * the record is deleted, so that the next caller runs the action again. If an earlier attempt may
    * have run, or under the manual takeover policy, the lease is abandoned instead: it expires at
-   * once, and its record stays. {@link Options#onError} changes these defaults. A lease that has
-   * used a SQL receipt is always abandoned instead of deleted.
+   * once, and its record stays. {@link Options#onError} changes these defaults. The lease is always
+   * abandoned instead of released if a {@code transaction} call on it has found a SQL receipt or
+   * may have committed one.
    */
   FAILED,
   /**
    * The action was interrupted or timed out, and has stopped, perhaps halfway. The lease is expired
-   * at once, unless {@link Lease#keep} was called, and the next holder sees {@code mayHaveRun()} as
-   * true. Without {@code keep}, a lock is released instead, except under the manual takeover
-   * policy.
+   * at once, and the next holder sees {@code mayHaveRun()} as true. With automatic takeover, a lock
+   * is released instead. After {@link Lease#keep}, a lease or lock is left to expire.
    */
   CUT_OFF,
   /**
    * The action may have had its side effect, or may still be running. The lease is left to expire,
-   * and the next holder sees {@code mayHaveRun()} as true.
+   * and the next holder within the TTL sees {@code mayHaveRun()} as true.
    */
   UNSURE,
   /**

@@ -15,8 +15,8 @@ public enum Ending {
   ABANDON,
   /**
    * Stops renewing the lease, and sends nothing. Other callers are blocked until the lease expires,
-   * and the next one then runs the action with {@link Lease#mayHaveRun()} true. In a scope with the
-   * manual takeover policy, the key waits for an operator instead.
+   * and the next one within the TTL then runs the action with {@link Lease#mayHaveRun()} true. In a
+   * scope with the manual takeover policy, the key waits for an operator instead.
    */
   KEEP
 }

@@ -3,9 +3,9 @@ package tenure;
 /**
  * Thrown if an idempotency key is reused for a different request: the call's fingerprint (request
  * hash) differs from the one stored with the key's completed record, its SQL receipt, or the lease
- * that the call resumes. In a batch, items with the same key are also compared with each other. The
- * action did not run or, if a receipt found the mismatch, the body of its transaction did not. A
- * retry fails in the same way while that record or receipt exists.
+ * that the call resumes. In a batch, each item is also compared with the first item that has its
+ * key. The action did not run or, if a receipt found the mismatch, the body of its transaction did
+ * not. A retry fails in the same way while that record or receipt exists.
  */
 public final class FingerprintMismatchException extends TenureException {
   private static final long serialVersionUID = 1;

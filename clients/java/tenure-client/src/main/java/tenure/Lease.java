@@ -102,7 +102,8 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Returns the key's previous holder if this lease was taken over from a holder that did not
-   * finish, for example because it crashed. Otherwise returns empty.
+   * finish, for example because it crashed. The value is empty for a resumed lease, as after a
+   * retried request, so use {@link #mayHaveRun} to check for an earlier run.
    */
   public Optional<TookOver> tookOver() {
     return isFallback() ? Optional.empty() : holding.grant.tookOver();
@@ -170,8 +171,8 @@ public final class Lease implements Leased, AutoCloseable {
    * database}, and the lease is completed only after that commits.
    *
    * @throws FingerprintMismatchException if the receipt was written for a different request
-   * @throws InProgressException if another holder's transaction for this key is still open after
-   *     {@link ReceiptOptions#waitUpTo}
+   * @throws InProgressException if another holder's transaction for this key and step is still open
+   *     after {@link ReceiptOptions#waitUpTo}
    * @throws ReceiptException if the receipt table is missing, or the result cannot be stored
    */
   public <T, X extends Throwable> T transaction(
@@ -268,9 +269,9 @@ public final class Lease implements Leased, AutoCloseable {
    * an open transaction, use {@link #record} instead.
    *
    * <p>If the cluster does not confirm in time, this method throws, and the client keeps retrying
-   * in the background. If the payload is too large or invalid, this method throws, and you can call
-   * it again with another payload. If you close the lease after such a refusal, the key is marked
-   * as done, and duplicates get {@link NoResultException}.
+   * in the background. If the payload is refused as too large or invalid, this method throws, and
+   * you can call it again with another payload. If you close the lease after such a refusal, the
+   * key is marked as done, and duplicates get {@link NoResultException}.
    */
   public Completed complete(Payload payload) {
     return await(result.completeWith(payload, Options.defaults()));
@@ -306,7 +307,7 @@ public final class Lease implements Leased, AutoCloseable {
    * Stores {@code payload} as the key's result, for middleware. If {@link Options#returnEarly} is
    * set and can apply, this method returns before the cluster confirms the write. If the cluster
    * refuses that background write as too large, {@code ifTooLarge} is stored instead, or a standard
-   * placeholder if that is null. Without an early return, a payload that is too large throws {@link
+   * placeholder if that is null. Without an early return, such a refusal throws {@link
    * PayloadTooLargeException}.
    *
    * @return true if the write continues in the background, which also ends the lease; false if the

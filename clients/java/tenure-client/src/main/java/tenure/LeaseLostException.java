@@ -33,8 +33,8 @@ public final class LeaseLostException extends TenureException {
   }
 
   /**
-   * Returns the fencing token of the holder that took over or completed the key, or empty if that
-   * is unknown.
+   * Returns the fencing token in the key's record, which may be the caller's own, or empty if none
+   * is known.
    */
   public OptionalLong currentToken() {
     return currentToken == null ? OptionalLong.empty() : OptionalLong.of(currentToken);

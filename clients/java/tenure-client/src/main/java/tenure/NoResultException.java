@@ -22,9 +22,9 @@ public final class NoResultException extends TenureException {
   }
 
   /**
-   * Returns true if the earlier run's result was never stored, because it was too large, could not
-   * be serialized, or would have been read back as different data. Returns false if a result is
-   * stored, but this call's codec cannot read it.
+   * Returns true if the earlier run's result was never stored, usually because it was too large,
+   * could not be serialized, or would have been read back as different data. Returns false if a
+   * result is stored, but this call's codec cannot read it.
    */
   public boolean notKept() {
     return notKept;

@@ -58,9 +58,9 @@ public final class Options {
   }
 
   /**
-   * Returns a copy that sets how long the key's result is stored after its completion. A later
-   * duplicate runs the action again. After a crash, the unfinished record stays for at least this
-   * time from its acquire. The default is 24 hours.
+   * Returns a copy that sets how long the key's result is stored after its completion. After that
+   * time, a duplicate runs the action again. After a crash, the unfinished record stays for at
+   * least as long after its acquire. The default is 24 hours.
    */
   public Options ttl(Duration ttl) {
     return with(copy -> copy.ttl = Time.checked("ttl", ttl));
@@ -82,8 +82,9 @@ public final class Options {
 
   /**
    * Returns a copy that sets the time limit for each request to the cluster, including its retries.
-   * The limit excludes the action, the wait for another holder, and queueing in the client during a
-   * burst. The default is the client's timeout, normally 10 seconds.
+   * The limit excludes the action, and queueing in the client during a burst. {@link #waitUpTo} is
+   * added to the limit, even in an outage. The default is the client's timeout, normally 10
+   * seconds.
    */
   public Options timeout(Duration timeout) {
     return with(copy -> copy.timeout = Time.checked("timeout", timeout));

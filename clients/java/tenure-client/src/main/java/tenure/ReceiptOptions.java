@@ -92,8 +92,8 @@ public final class ReceiptOptions {
 
   /**
    * Returns a copy that sets how long to wait while another holder's SQL transaction for the same
-   * key is still open, before the call throws {@link InProgressException}. The default is 5
-   * seconds. The limit does not apply to your own statements. MariaDB rounds it up to whole
+   * key and step is still open, before the call throws {@link InProgressException}. The default is
+   * 5 seconds. The limit does not apply to your own statements. MariaDB rounds it up to whole
    * seconds, and MySQL uses its own {@code innodb_lock_wait_timeout} instead.
    */
   public ReceiptOptions waitUpTo(Duration wait) {

@@ -5,7 +5,8 @@ package tenure;
  * Times are milliseconds on the cluster's clock, which can lag behind Unix time.
  *
  * @param token the fencing token of the holder that completed the key
- * @param payload the stored result, or null if the key was completed without one
+ * @param payload the stored result, a {@linkplain Payload#isMark placeholder} if it could not be
+ *     stored, or null if the holder gave none
  * @param completedMs when the key was completed
  * @param expiresMs when the result expires, after which the action can run again
  * @param at the log position and time of the response. In a replay from a SQL receipt, this

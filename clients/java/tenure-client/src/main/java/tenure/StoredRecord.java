@@ -26,8 +26,8 @@ public sealed interface StoredRecord {
    * @param acquiredMs when the lease was granted
    * @param leaseUntilMs when the lease expires, unless it is renewed
    * @param leaseLeft the time until the lease expires; zero if it has expired
-   * @param ttlUntilMs when the record is deleted, unless its lease lasts longer. Under the manual
-   *     takeover policy, this time is never reached.
+   * @param ttlUntilMs when the record expires if it is not completed, unless its lease lasts
+   *     longer. Under the manual takeover policy, this time is never reached.
    * @param at the log position and time of the response
    */
   record Held(
@@ -48,7 +48,8 @@ public sealed interface StoredRecord {
    * @param token the fencing token of the holder that completed the key
    * @param holder that holder's display name, or empty
    * @param fingerprint that holder's request hash, if it sent one
-   * @param payload the stored result, or null if there is none
+   * @param payload the stored result, a {@linkplain Payload#isMark placeholder} if it could not be
+   *     stored, or null if the holder gave none
    * @param completedMs when the key was completed
    * @param expiresMs when the record expires, after which the action can run again
    * @param at the log position and time of the response

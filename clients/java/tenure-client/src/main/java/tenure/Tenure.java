@@ -184,9 +184,10 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Deduplicates a batch with one action, such as a bulk insert, for all items whose keys are
-   * neither completed nor held by another caller. Returns one outcome per item. If the action
-   * throws, each of its items fails with that exception, and their records stay regardless of
-   * {@link Options#onError}, so the next holder sees {@code mayHaveRun()} as true.
+   * neither completed nor held by another caller. The action gets only the first item with each
+   * key. Returns one outcome per item. If the action throws, each of its items fails with that
+   * exception, and their records stay regardless of {@link Options#onError}, so the next holder
+   * sees {@code mayHaveRun()} as true.
    */
   public <I, T> Outcomes<T> onceTogether(
       Items<I> items, Codec<T> codec, Options options, Action.ForAll<I, List<T>> action) {
@@ -310,10 +311,10 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Watches who holds the lock {@code name}, as for leader election. The stream's first element is
-   * the current holder, or empty if the lock is free. Each later element blocks until the holder
-   * changes, and may skip a short-lived holder. The stream never ends, but throws if the cluster is
-   * unreachable for the client's timeout plus up to 10 seconds. On a semaphore, only slot 0 is
-   * watched.
+   * the current holder, or empty if the lock has no unexpired lease. Each later element blocks
+   * until the holder changes, and may skip a short-lived holder. The stream never ends, but throws
+   * if the cluster is unreachable for the client's timeout plus up to 10 seconds. On a semaphore,
+   * only slot 0 is watched.
    */
   public Stream<Optional<LockHolder>> holders(Name name) {
     return new HolderWatch(cluster, name).stream();
@@ -468,7 +469,8 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Atomically stores {@code payload}, which may be null, as the result of all the keys in {@code
-   * names}, and ends their leases. {@code token} is the fencing token from {@code acquireAll}.
+   * names}, and ends their leases. Repeating the call does not replace the result. {@code token} is
+   * the fencing token from {@code acquireAll}.
    */
   public Completed completeAll(List<Name> names, long token, Payload payload, Options options) {
     return write(
@@ -478,7 +480,8 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Atomically stores {@code payload}, which may be null, as the result of all the keys in {@code
-   * names}, and ends their leases. {@code token} is the fencing token from {@code acquireAll}.
+   * names}, and ends their leases. Repeating the call does not replace the result. {@code token} is
+   * the fencing token from {@code acquireAll}.
    */
   public Completed completeAll(List<Name> names, long token, Payload payload) {
     return completeAll(names, token, payload, Options.defaults());

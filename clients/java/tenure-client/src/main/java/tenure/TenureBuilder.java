@@ -92,7 +92,7 @@ public final class TenureBuilder {
 
   /**
    * Sets how long the client waits for the response to a single try of a request before it retries.
-   * Time spent waiting for another holder does not count. The default is 4 seconds.
+   * The time that the try may wait for another holder is added. The default is 4 seconds.
    */
   public TenureBuilder sendTimeout(Duration sendTimeout) {
     this.sendTimeout = positive("sendTimeout", sendTimeout);
@@ -269,9 +269,9 @@ public final class TenureBuilder {
 
   /**
    * Adds a listener that receives one report per finished {@code once} or {@code lock} call,
-   * {@code @Idempotent} call, or request that the idempotency filter deduplicates, with its outcome
-   * and durations, for metrics. The listener may run on the client's threads, so it must not block.
-   * Its exceptions are logged, and never fail the call.
+   * {@code @Idempotent} call, or request that the idempotency filter deduplicates or refuses, with
+   * its outcome and durations, for metrics. The listener may run on the client's threads, so it
+   * must not block. Its exceptions are logged, and never fail the call.
    */
   public TenureBuilder callListener(Consumer<CallReport> listener) {
     callListeners.add(requireNonNull(listener, "listener"));

@@ -5,7 +5,7 @@ package tenure;
  * payment provider's timeout. It also works as the cause of another exception.
  *
  * <p>The key is then not freed: other callers are blocked until the lease expires or, under the
- * manual takeover policy, until an operator resolves it. The next holder sees {@link
+ * manual takeover policy, until an operator resolves it. The next holder within the TTL sees {@link
  * Lease#mayHaveRun()} as true. In a try-with-resources block, call {@link Lease#keep()} instead,
  * because {@code close} cannot see the exception.
  */

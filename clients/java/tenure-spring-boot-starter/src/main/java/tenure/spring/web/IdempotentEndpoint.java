@@ -41,9 +41,9 @@ public @interface IdempotentEndpoint {
   String lease() default "";
 
   /**
-   * How long this handler's response is stored for retries, such as {@code 7d}. A later retry runs
-   * the handler again, unless its {@link #receipt} still exists. If empty, the filter's setting
-   * applies.
+   * How long this handler's response is stored for retries, such as {@code 7d}. A retry after that
+   * time runs the handler again, unless its {@link #receipt} still exists. If empty, the filter's
+   * setting applies.
    */
   String ttl() default "";
 
