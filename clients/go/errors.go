@@ -83,7 +83,8 @@ type RefusedError struct {
 	// Position is the index of a completed record among the names passed to [Client.AcquireAll] or
 	// [Client.LeaseAll], if Code is "partly_complete". Otherwise it is 0.
 	Position int
-	// RetryAfter is how long to wait before a retry, or 0 if the response body gave no time.
+	// RetryAfter is how long to wait before a retry, as after a rate quota. It is 0 if the node gave
+	// no time, which includes calls that the client has combined into one request.
 	RetryAfter time.Duration
 }
 

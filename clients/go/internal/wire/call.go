@@ -379,6 +379,7 @@ func (d *delivery) judge(t *ticket, r result) (pause time.Duration, isLast bool)
 		}
 		return max(hint, d.backOff(defaults.PauseMax)), false
 	case isRefused, code == "internal":
+		r.answer.RetryAfterMs = hint.Milliseconds()
 		return 0, true
 	default:
 		// An answer without an outcome comes from a gateway, which may have passed the request on.
