@@ -246,3 +246,19 @@ def test_more_waiters_than_the_pool_of_duplicates_all_queue_on_the_node(store: C
             await turns
 
     asyncio.run(contend())
+
+
+@pytest.mark.parametrize("took_over", [False, True])
+def test_a_lock_interrupted_before_its_block_passes_on_may_have_run(
+    store: Cluster, monkeypatch: pytest.MonkeyPatch, took_over: bool
+) -> None:
+    key = f"never-entered-{took_over}"
+    with store.client() as client:
+        if took_over:
+            client.abandon("s", key, client.acquire("s", key).token)
+        with monkeypatch.context() as patch:
+            patch.setattr("tenure.Lease._enter", lambda _: interrupt())
+            with pytest.raises(KeyboardInterrupt), client.lock("s", key):
+                pytest.fail("the block has begun")
+        with client.lock("s", key, timeout=PATIENCE) as lock:
+            assert lock.may_have_run == took_over

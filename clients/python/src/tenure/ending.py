@@ -49,7 +49,8 @@ def decide(
         return "keep"
     if may_have_effect:
         return "abandon"
-    if cause is Cause.LEFT or (is_lock and grant.ttl_until_ms < NEVER_MS):
+    is_used_lock = is_lock and cause is not Cause.NOT_BEGUN
+    if cause is Cause.LEFT or (is_used_lock and grant.ttl_until_ms < NEVER_MS):
         return "release"
     if cause is Cause.FAILED and on_error is not None:
         return on_error
