@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tenure import Acquired, Client, LeaseLost, Ran, Replay, Replayed
+from tenure import Acquire, Acquired, Client, LeaseLost, OutcomeUnknown, Ran, Replay, Replayed
 from tenure.testing import Cluster
 
 if TYPE_CHECKING:
@@ -118,3 +118,15 @@ def test_the_environment_of_another_cluster_does_not_count(
     with tenure_cluster.client() as client:
         assert isinstance(client.acquire("mail", "order-1"), Acquired)
     tenure_cluster.advance(1)
+
+
+def test_an_unknown_acquire_of_a_batch_is_resumed_with_the_attempt_of_its_error(
+    tenure_cluster: Cluster, worker: Client
+) -> None:
+    tenure_cluster.answer("outcome_unknown", "acquire", key="order-2")
+    first, unknown = worker.batch([Acquire("mail", "order-1"), Acquire("mail", "order-2")])
+    assert isinstance(first, Acquired)
+    assert isinstance(unknown, OutcomeUnknown)
+    again = worker.acquire("mail", "order-2", attempt=unknown.attempt)
+    assert isinstance(again, Acquired)
+    assert again.resumed

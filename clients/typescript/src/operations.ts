@@ -240,15 +240,15 @@ function settlePart(
   part: read.Body,
 ): Answer | TenureError {
   const [status, body] = [part["status"], read.asBody(part["body"])];
-  if (typeof status !== "number") {
-    return new OutcomeUnknown("invalid response to this command");
-  }
-  if (!isDecided(status, body)) {
-    return body["code"] === "outcome_unknown"
-      ? new OutcomeUnknown("the node proposed it, and could not confirm the commit")
-      : concludeRefusal(body, reply.unsettled);
-  }
   try {
+    if (typeof status !== "number") {
+      throw new OutcomeUnknown("invalid response to this command");
+    }
+    if (!isDecided(status, body)) {
+      throw body["code"] === "outcome_unknown"
+        ? new OutcomeUnknown("the node proposed it, and could not confirm the commit")
+        : concludeRefusal(body, reply.unsettled);
+    }
     return settle(cluster, command, { ...reply, status, body });
   } catch (error) {
     return failureOf(command, error);

@@ -254,3 +254,15 @@ test("a service can count what happens", async () => {
   const reported = events.map(({ what }) => what);
   assert.deepEqual(reported, ["waited", "took_over", "ran", "replayed"]);
 });
+
+test("an unknown acquire of a batch is resumed with the attempt of its error", async () => {
+  const key = newAttempt();
+  await cluster.fault({ answer: "outcome_unknown" }, { op: "acquire", key });
+  const [, unknown] = await client.batch([
+    { do: "acquire", scope: "once", key: newAttempt() },
+    { do: "acquire", scope: "once", key },
+  ]);
+  assert.ok(unknown instanceof OutcomeUnknown && unknown.attempt !== undefined);
+  const again = await client.acquire("once", key, { attempt: unknown.attempt });
+  assert.ok(again.outcome === "acquired" && again.resumed);
+});

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import copy
 import time
 from collections.abc import Sequence
 from dataclasses import fields, replace
@@ -289,8 +290,19 @@ def _in_halves(
         try:
             answers += yield from batch(cluster, half, left)
         except TenureError as error:
-            answers += [error] * len(half)
+            answers += [_failure_of(command, error) for command in half]
     return answers
+
+
+def _failure_of(command: Command, error: TenureError) -> TenureError:
+    """The error for one command of a batch. An unknown acquire gets its own attempt ID."""
+    if not (isinstance(error, OutcomeUnknown) and isinstance(command, Acquire)):
+        return error
+    # Several commands may share the error.
+    own = copy.copy(error)
+    own.attempt = command.attempt
+    own.__cause__ = error.__cause__
+    return own.with_traceback(error.__traceback__)
 
 
 def _settle_part(
@@ -301,19 +313,13 @@ def _settle_part(
         code = body.get("code")
         if status != 200 and code not in ANSWERS:
             if code == "outcome_unknown":
-                return OutcomeUnknown(
-                    "the node proposed it, and did not learn whether it committed"
-                )
-            return conclude_refusal(body, reply.unsettled)
+                raise OutcomeUnknown("the node proposed it, and did not learn whether it committed")
+            raise conclude_refusal(body, reply.unsettled)
         return settle(cluster, command, replace(reply, status=status, body=body))
     except (KeyError, TypeError, AttributeError):
-        return OutcomeUnknown("malformed response to this command")
-    except OutcomeUnknown as unknown:
-        if isinstance(command, Acquire):
-            unknown.attempt = command.attempt
-        return unknown
+        return _failure_of(command, OutcomeUnknown("malformed response to this command"))
     except TenureError as error:
-        return error
+        return _failure_of(command, error)
 
 
 def get(cluster: Cluster, scope: str, key: Key, stale: bool, limits: Limits) -> Call[Record]:
