@@ -13,7 +13,6 @@ import java.util.concurrent.CompletionStage;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import tenure.ItemOutcome.Status;
-import tenure.internal.Enclosing;
 import tenure.internal.Time;
 
 /** One call for many items. Its steps follow each other, so only their futures are shared. */
@@ -217,18 +216,14 @@ final class Many<I, T> {
       Futures.checkInterrupt();
       await(claimAll());
       Group group = new Group();
-      Enclosing enclosing = Enclosing.enter(group.leases);
       try {
-        group.returned(
-            group.leases.isEmpty() ? null : action.run(group.items(), List.copyOf(group.leases)));
+        group.returned(group.leases.isEmpty() ? null : group.run(action));
       } catch (Exception error) {
         restoreInterrupt(error);
         group.failed(error);
       } catch (Error error) {
         group.failed(error);
         throw error;
-      } finally {
-        enclosing.leave();
       }
       await(allDone());
       return conclude();
@@ -247,10 +242,7 @@ final class Many<I, T> {
           Group group = new Group();
           long began = Time.now();
           Futures.<List<T>>attempt(
-                  () ->
-                      group.leases.isEmpty()
-                          ? completedFuture(null)
-                          : action.run(group.items(), List.copyOf(group.leases)))
+                  () -> group.leases.isEmpty() ? completedFuture(null) : group.run(action))
               .whenComplete(
                   (values, error) -> {
                     group.leases.forEach(lease -> lease.encloseCallsSince(began));
@@ -284,6 +276,10 @@ final class Many<I, T> {
           entry.failAfter(Cause.NOT_BEGUN, lease, error);
         }
       }
+    }
+
+    <R> R run(Action.ForAll<I, R> action) throws Exception {
+      return Perform.run(first -> action.run(items(), List.copyOf(leases)), leases);
     }
 
     List<I> items() {

@@ -23,12 +23,13 @@ final class Perform {
     return IS_IN_ACTION.get();
   }
 
-  private static <T, X extends Throwable> T run(Action<T, X> action, Lease lease) throws X {
+  /** Runs an action under one or more leases, and passes it the first. Ends no lease. */
+  static <T, X extends Throwable> T run(Action<T, X> action, List<Lease> leases) throws X {
     boolean wasInAction = isInAction();
     IS_IN_ACTION.set(true);
-    Enclosing enclosing = Enclosing.enter(List.of(lease));
+    Enclosing enclosing = Enclosing.enter(leases);
     try {
-      return action.run(lease);
+      return action.run(leases.get(0));
     } finally {
       enclosing.leave();
       IS_IN_ACTION.set(wasInAction);
@@ -46,7 +47,7 @@ final class Perform {
     T value;
     Watchdog watchdog = lease.watch(Thread.currentThread());
     try {
-      value = run(action, lease);
+      value = run(action, List.of(lease));
     } catch (Throwable error) {
       boolean wasCancelled = watchdog.end();
       lease.end(error);
@@ -84,7 +85,7 @@ final class Perform {
     try {
       stage =
           requireNonNull(
-              run(action, lease), "the action returned null instead of a CompletionStage");
+              run(action, List.of(lease)), "the action returned null instead of a CompletionStage");
     } catch (Throwable error) {
       stage = failedFuture(error);
     }

@@ -6,6 +6,7 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
@@ -13,10 +14,16 @@ import java.util.logging.Logger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import tenure.Action;
+import tenure.Codec;
+import tenure.Items;
 import tenure.LeaseLostException;
 import tenure.LockOptions;
 import tenure.Name;
 import tenure.Options;
+import tenure.Outcomes;
 import tenure.Tenure;
 
 /** What is particular to Java's locks. The suite of all clients has the rest. */
@@ -117,5 +124,52 @@ class LockTest {
     assertThat(holder.join()).isNull();
     assertThatThrownBy(() -> tenure.lock(NAME, lock -> {}))
         .isInstanceOf(IllegalStateException.class);
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void theActionOfABatchCanUseAClientThatIsClosing(boolean isAsync, TestCluster cluster)
+      throws InterruptedException {
+    Tenure tenure = cluster.clientBuilder().closeTimeout(Duration.ofHours(1)).build();
+    CompletableFuture<Void> entered = new CompletableFuture<>();
+    CompletableFuture<Void> work = new CompletableFuture<>();
+    var holder =
+        tenure
+            .async()
+            .lock(
+                NAME,
+                LockOptions.defaults(),
+                lock -> {
+                  entered.complete(null);
+                  return work;
+                });
+    entered.join();
+    var waiter = tenure.async().lock(NAME, LockOptions.defaults(), lock -> work);
+    Thread closer = new Thread(tenure::close);
+    Action.ForAll<String, List<Void>> action =
+        (keys, leases) -> {
+          closer.start();
+          assertThatThrownBy(waiter::get).isInstanceOf(CancellationException.class);
+          tenure.lock(Name.of("batch", "inner"), lock -> {});
+          return null;
+        };
+    Items<String> items = Items.of(List.of("1", "2"), key -> Name.of("batch", key));
+
+    Outcomes<Void> outcomes =
+        isAsync
+            ? tenure
+                .async()
+                .onceTogether(
+                    items,
+                    Codec.none(),
+                    Options.defaults(),
+                    (keys, leases) -> completedFuture(action.run(keys, leases)))
+                .join()
+            : tenure.onceTogether(items, Codec.none(), Options.defaults(), action);
+
+    work.complete(null);
+    holder.join();
+    closer.join();
+    assertThat(outcomes.committable()).isEqualTo(2);
   }
 }
