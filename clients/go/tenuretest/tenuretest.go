@@ -174,7 +174,7 @@ const Always = 1_000_000_000
 // request.
 type On struct {
 	// Op limits the fault to one operation, such as "acquire", "extend" or "complete". If it is empty,
-	// every operation matches.
+	// every operation matches. Multi-record commands, such as AcquireAll, never match.
 	Op     string `json:"op,omitempty"`
 	Scope  string `json:"scope,omitempty"`
 	Key    string `json:"key,omitempty"`

@@ -226,7 +226,7 @@ impl Faults {
     }
 
     /// The faults that this request meets. A command meets one at most: the first that matches and
-    /// is not used up. It counts for every fault that it matches. `holder_of` gives the holder of a
+    /// is not used up. The other faults wait for a later command. `holder_of` gives the holder of a
     /// record.
     pub(crate) fn meet(&self, ask: &Ask, holder_of: impl Fn(&Name) -> Option<Holder>) -> Vec<Met> {
         let (mut state, mut met) = (self.0.lock(), Vec::<Met>::new());
