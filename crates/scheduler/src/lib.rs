@@ -48,7 +48,7 @@ pub use plan::{Plan, needs_record, plan};
 pub use proposal::{Precondition, Proposal, Rejection, Reservation, WatchId};
 pub use scheduler::{Entry, InFlight, Next, Ready, Requester, Scheduler, Shell};
 pub use waiters::step::{
-    After, Ending, Look, Moment, Slots, Step, Waiter, held_by, lease_until_ms,
+    After, Ending, Look, Moment, SlotsView, Step, Waiter, held_by, lease_until_ms,
 };
 pub use waiters::{AcquirerId, Turn, Waiters, Watcher, WatcherId};
 pub use withdrawals::FreshTokens;

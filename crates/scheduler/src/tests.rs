@@ -107,8 +107,8 @@ impl Shell<u64, u64> for Left {
 }
 
 /// The slots at the cluster time `ms`.
-fn slots_at(records: &[Option<Arc<Record>>], term: u64, ms: u64) -> Slots<'_, Arc<Record>> {
-    Slots { records, applied: Moment { term, ms }, present: Moment { term, ms } }
+fn slots_at(records: &[Option<Arc<Record>>], term: u64, ms: u64) -> SlotsView<'_, Arc<Record>> {
+    SlotsView { records, applied: Moment { term, ms }, present: Moment { term, ms } }
 }
 
 struct Leader {

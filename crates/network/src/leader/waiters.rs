@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tenure_api::frame::Decided;
-use tenure_scheduler::{After, Ending, Look, Moment, Slots, Step, Waiter, Watcher, WatcherId};
+use tenure_scheduler::{After, Ending, Look, Moment, SlotsView, Step, Waiter, Watcher, WatcherId};
 use tenure_state_machine::{Acquire, Name, Record};
 use tenure_storage::{Changes, Observer};
 use tokio::sync::Notify;
@@ -141,7 +141,7 @@ impl QueuePosition<'_> {
         self.schedule.with(|it| it.waiters.look(&mut self.waiter, is_wait_over))
     }
 
-    pub(super) fn step(&mut self, slots: &Slots<'_, Arc<Record>>) -> Step {
+    pub(super) fn step(&mut self, slots: &SlotsView<'_, Arc<Record>>) -> Step {
         self.schedule.with(|it| it.waiters.step(&mut self.waiter, slots))
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tenure_api::Refusal;
 use tenure_api::frame::Decided;
-use tenure_scheduler::{After, Ending, Look, Moment, Precondition, Reservation, Slots, Step};
+use tenure_scheduler::{After, Ending, Look, Moment, Precondition, Reservation, SlotsView, Step};
 use tenure_state_machine::{Acquire, Answer, Command};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -95,7 +95,7 @@ impl LeaderService {
             Look::Read { is_over: false } | Look::HandedOver { .. } => {}
         }
         let read = self.loader.fetch_slots(name, waiting.limit, deadline).await?;
-        let slots = Slots {
+        let slots = SlotsView {
             records: &read.0,
             applied: Moment { term: read.1.term, ms: read.1.clock_ms },
             present: Moment { term, ms: self.gate.present()?.ms },

@@ -59,7 +59,7 @@ pub enum Look {
 
 /// The slots of a record, at one position in the log.
 #[derive(Debug)]
-pub struct Slots<'a, D> {
+pub struct SlotsView<'a, D> {
     /// By slot number. A plain record is one slot.
     pub records: &'a [Option<D>],
     /// The last applied entry.
@@ -165,7 +165,7 @@ impl<W: Clone> Waiters<W> {
     pub fn step(
         &mut self,
         waiter: &mut Waiter,
-        slots: &Slots<'_, impl Deref<Target = Record>>,
+        slots: &SlotsView<'_, impl Deref<Target = Record>>,
     ) -> Step {
         let survey = self.survey(&waiter.acquire, slots);
         let gives_up = waiter.is_over && survey.free.is_empty();
@@ -196,7 +196,7 @@ impl<W: Clone> Waiters<W> {
         &mut self,
         waiter: &mut Waiter,
         answer: Answer,
-        Slots { records, applied, .. }: &Slots<'_, impl Deref<Target = Record>>,
+        SlotsView { records, applied, .. }: &SlotsView<'_, impl Deref<Target = Record>>,
     ) -> Step {
         let is_newer = applied.term == waiter.arrived.term && applied.ms > waiter.arrived.ms;
         if !std::mem::replace(&mut waiter.is_confirmed, true) && !is_newer {
@@ -214,7 +214,7 @@ impl<W: Clone> Waiters<W> {
     fn survey(
         &mut self,
         acquire: &Acquire,
-        Slots { records, applied, present }: &Slots<'_, impl Deref<Target = Record>>,
+        SlotsView { records, applied, present }: &SlotsView<'_, impl Deref<Target = Record>>,
     ) -> Survey {
         let own = held_by(records, applied.ms, &acquire.attempt).map(|(slot, _)| slot);
         let mut survey = Survey { own, ..Survey::default() };
