@@ -214,8 +214,11 @@ impl Own<'_> {
 
     /// This node's disk is the foreign one.
     fn outnumbered(&self, majority: Option<Incarnation>) -> Option<StartError> {
-        let (mine, theirs) = (self.incarnation?, majority?);
-        let (id, dir, cluster) = (self.id, self.dir.display(), self.cluster_id);
+        let mine = self.incarnation?;
+        let theirs = majority?;
+        let id = self.id;
+        let dir = self.dir.display();
+        let cluster = self.cluster_id;
         Some(StartError::Disk(format!(
             "{dir} is from incarnation {mine} of cluster {cluster}, but the other nodes are from \
              incarnation {theirs}: start node {id} with its --data-dir from that incarnation, or \
@@ -230,8 +233,10 @@ impl Own<'_> {
 
     /// The cluster was restored without this node.
     fn replaced(&self, id: u64, theirs: Option<Founding>) -> Option<StartError> {
-        let (mine, theirs) = (self.incarnation?, successor(self.incarnation, theirs)?);
-        let (dir, cluster) = (self.dir.display(), self.cluster_id);
+        let mine = self.incarnation?;
+        let theirs = successor(self.incarnation, theirs)?;
+        let dir = self.dir.display();
+        let cluster = self.cluster_id;
         Some(StartError::Disk(format!(
             "cluster {cluster} was restored: node {id} is from incarnation {theirs}, and {dir} is \
              from the earlier {mine}. Join with an empty --data-dir, and keep this directory"

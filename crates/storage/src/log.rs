@@ -151,7 +151,8 @@ impl LogStore {
         })?;
         // The calendar is only for people, so its damage must not prevent a recovery.
         let calendar = stored::read_meta(db, stored::CALENDAR).ok().flatten().unwrap_or_default();
-        let (last, vote) = (last.map(Into::into), vote.map(Into::into));
+        let last = last.map(Into::into);
+        let vote = vote.map(Into::into);
         Ok(Surveyed { last, vote, membership, stamp, calendar })
     }
 

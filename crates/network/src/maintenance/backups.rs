@@ -75,7 +75,8 @@ impl Backups {
         identity: &Arc<Identity>,
         calendar: &Arc<Calendar>,
     ) -> Self {
-        let (state, log) = (router.state.clone(), log.clone());
+        let state = router.state.clone();
+        let log = log.clone();
         let (router, identity) = (Arc::clone(router), Arc::clone(identity));
         // A read error stops the node by itself.
         let clock_ms = Mutex::new(log.backed_up_ms().ok().flatten());

@@ -65,7 +65,8 @@ impl Quiet {
 
     /// Notes a response to an append, however late. A voter that completes a majority ends the pause.
     pub(super) fn responded(&self, id: u64) {
-        let (state, now) = (&mut *self.state.lock(), Instant::now());
+        let state = &mut *self.state.lock();
+        let now = Instant::now();
         if !state.voters.contains(&id) {
             return;
         }

@@ -165,8 +165,8 @@ impl Pool {
         bytes: usize,
         owner: Owner,
     ) -> bool {
-        let (wanted, MemoryReservation { permit, share }) =
-            (self.units(bytes) as usize, reservation);
+        let wanted = self.units(bytes) as usize;
+        let MemoryReservation { permit, share } = reservation;
         let borrowed = share.as_ref().map_or(0, Share::borrowed);
         let has = permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits) + borrowed;
         if let Some(spare) = has.checked_sub(wanted) {

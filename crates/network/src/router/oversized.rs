@@ -137,7 +137,8 @@ impl Router {
 
     fn report_oversized(&self, command: &Command, pattern: &ScopePattern, oversized: Oversized) {
         self.monitor.metrics.count_oversized(pattern, 1);
-        let (name_key, mut lines) = (self.state.name_key(), self.result_limits.lines.lock());
+        let name_key = self.state.name_key();
+        let mut lines = self.result_limits.lines.lock();
         if let Some(name) = command.names().first().filter(|_| lines.admits()) {
             let record = name_key.map_or_else(|| name.to_string(), |key| key.log_name(name));
             let (Oversized { size, limit, .. }, left_out) = (oversized, lines.take_left_out());

@@ -173,7 +173,8 @@ pub(crate) fn line_at(text: &str, offset: usize) -> usize {
 /// Reads an incarnation exactly as it is displayed, such as `1-0cd8c871`.
 pub(crate) fn parse_incarnation(text: &str) -> Option<Incarnation> {
     let (generation, random) = text.split_once('-')?;
-    let (generation, random) = (generation.parse().ok()?, u32::from_str_radix(random, 16).ok()?);
+    let generation = generation.parse().ok()?;
+    let random = u32::from_str_radix(random, 16).ok()?;
     Some(Incarnation { generation, random }).filter(|parsed| parsed.to_string() == text)
 }
 

@@ -48,7 +48,9 @@ impl KeepOwner {
 impl Drop for KeepOwner {
     fn drop(&mut self) {
         if let Err(error) = self.hand_over(&self.path) {
-            let (path, user, group) = (self.path.display(), self.user, self.group);
+            let path = self.path.display();
+            let user = self.user;
+            let group = self.group;
             say(format_args!(
                 "tenure: some files still belong to root ({error}): run `chown -R {user}:{group} {path}`"
             ));

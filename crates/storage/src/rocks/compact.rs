@@ -158,7 +158,8 @@ impl Rocks {
     /// Each compaction applies the share anew, so a second one would move further files, however
     /// large they are. Automatic compactions therefore pause until the share is 0 again.
     fn set_cutoff(&self, share: f64) -> io::Result<()> {
-        let (shapes, is_relocating) = (self.shapes.lock(), share > 0.0);
+        let shapes = self.shapes.lock();
+        let is_relocating = share > 0.0;
         self.is_relocating.store(is_relocating, Ordering::Relaxed);
         let is_paused = is_relocating
             || shapes.iter().any(|(family, shape)| *family == Family::Records && shape.is_paused());

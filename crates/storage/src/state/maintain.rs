@@ -172,7 +172,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_sweep_without_an_effect_is_retried_soon_and_then_less_often() {
-        let (began, calls) = (Instant::now(), RefCell::new(Vec::new()));
+        let began = Instant::now();
+        let calls = RefCell::new(Vec::new());
         let work = |()| {
             calls.borrow_mut().push(began.elapsed().as_secs());
             let succeeds = calls.borrow().len() == 9;

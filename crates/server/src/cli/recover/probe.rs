@@ -24,7 +24,8 @@ const LIMIT: Duration = Duration::from_secs(3);
 pub(super) async fn ready<'a>(
     voters: impl Iterator<Item = &'a MemberSaved>,
 ) -> Vec<&'a MemberSaved> {
-    let (plain, encrypted) = (Client::default(), Client::over(Arc::new(UnverifiedTls)));
+    let plain = Client::default();
+    let encrypted = Client::over(Arc::new(UnverifiedTls));
     let is_ready = async |client: &Client, voter: &MemberSaved| {
         let asked =
             timeout(LIMIT, client.request(&voter.http, Method::GET, "/readyz", None, LIMIT));
