@@ -1,6 +1,7 @@
-//! What the node and all commands share: flags, the HTTP client, signals and output.
+//! What the node and all commands share: flags, the HTTP client, signals, output and backup directories.
 
 pub(crate) mod access;
+pub(crate) mod backups;
 pub(crate) mod connect;
 pub(crate) mod durations;
 pub(crate) mod http;

@@ -2,7 +2,7 @@
 //!
 //! The modules form layers. Each uses only those before it (`tests/workspace.rs`):
 //!
-//! - `common`: flags, the HTTP client, signals and output
+//! - `common`: flags, the HTTP client, signals, output and backup directories
 //! - `cli`: the commands that call a cluster or read its files
 //! - `version`: the name of this build
 //! - `run`: `tenure run`, which runs a command once

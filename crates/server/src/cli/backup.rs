@@ -1,7 +1,6 @@
 //! `tenure backup`: saves the state of a running cluster into a file, and checks and lists such
 //! files.
 
-mod directory;
 mod save;
 mod series;
 mod target;
@@ -18,7 +17,6 @@ use serde_json::json;
 use tenure_state_machine::{Name, State};
 use tenure_storage::backup::{Reader, Summary};
 
-pub(crate) use self::directory::Directory;
 pub(crate) use self::series::Series;
 use crate::common::access::Access;
 use crate::common::http;

@@ -12,9 +12,10 @@ use anyhow::{Context as _, ensure};
 
 use super::api::Api;
 use super::state::{BACKUPS, FOUNDER_VARIABLE, State, UNDECIDED};
-use crate::cli::backup::{Directory, Series};
+use crate::cli::backup::Series;
 use crate::cli::restore;
 use crate::common::access::Access;
+use crate::common::backups::Directory;
 use crate::common::http;
 use crate::common::input::{List, list};
 use crate::common::output::{Format, say};

@@ -7,10 +7,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 
-use super::directory::{Directory, Origin};
 use super::save;
 use crate::cli::members::Endpoint;
 use crate::common::access::Keys;
+use crate::common::backups::{Directory, Origin};
 use crate::common::input::parse_incarnation;
 use crate::common::output::{Format, say};
 

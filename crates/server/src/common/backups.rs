@@ -27,7 +27,7 @@ const FIRST_TIMED_GENERATION: u32 = 1_000_000_000;
 
 /// The cluster that wrote a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Origin {
+pub(crate) struct Origin {
     /// None for a file in a bucket, of which only the name is known.
     cluster_id: Option<String>,
     generation: u32,
@@ -35,14 +35,14 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    pub(super) fn new(cluster_id: &str, incarnation: Option<Incarnation>) -> Self {
+    pub(crate) fn new(cluster_id: &str, incarnation: Option<Incarnation>) -> Self {
         // A restore also counts a cluster without an incarnation as the first generation.
         let Incarnation { generation, random } =
             incarnation.unwrap_or(Incarnation { generation: 1, random: 0 });
         Self { cluster_id: Some(cluster_id.to_owned()), generation, random }
     }
 
-    pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn read(file: &Path) -> anyhow::Result<Self> {
         let reader = Reader::new(BufReader::new(File::open(file)?))?;
         Ok(Self::new(&reader.header().cluster_id, reader.header().incarnation))
     }
@@ -125,16 +125,16 @@ impl Directory {
     }
 
     /// The name for a backup that starts now.
-    pub(super) fn new_name() -> String {
+    pub(crate) fn new_name() -> String {
         format!("{}{EXTENSION}", Timestamp::now().strftime(STEM))
     }
 
     /// The same name with the incarnation, so that no other cluster in a bucket can have it.
-    pub(super) fn shared_name(name: &str, origin: &Origin) -> String {
+    pub(crate) fn shared_name(name: &str, origin: &Origin) -> String {
         format!("{}-{}{EXTENSION}", name.trim_end_matches(EXTENSION), origin.incarnation())
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.newest_first.len()
     }
 
@@ -172,7 +172,7 @@ impl Directory {
     }
 
     /// Deletes what the cluster `own` no longer needs. `new` is the backup that it has just saved.
-    pub(super) fn prune(
+    pub(crate) fn prune(
         &mut self,
         own: &Origin,
         new: Option<&str>,
