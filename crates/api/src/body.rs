@@ -87,7 +87,7 @@ pub fn complete_with_reason(body: &[u8]) -> Result<(Complete, String), Refusal> 
 /// the record must have.
 ///
 /// # Errors
-/// [`Refusal::Invalid`] if the body is malformed.
+/// [`Refusal::InvalidArgument`], [`Refusal::PayloadTooLarge`].
 pub fn forced_complete(body: &[u8]) -> Result<(Complete, String, Option<Fingerprint>), Refusal> {
     let mut fields = Fields::read(body)?;
     let reason = read_reason(&mut fields)?;
