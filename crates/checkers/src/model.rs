@@ -377,7 +377,7 @@ impl InProgress {
         Some(Self { token, attempt: String::new(), lease: self.acquired, ttl, ..self.clone() })
     }
 
-    /// The same attempt acquires again.
+    /// The attempt that holds the record acquires it again.
     fn resume(&self, op: &Op, now: Interval) -> Option<Self> {
         let Op::Acquire { attempt, lease_ms, .. } = op else { return None };
         let lease = self.lease.or_later(now.after(*lease_ms));

@@ -11,7 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 /// A schedule of faults of the kinds `K`.
 #[derive(Debug)]
 pub struct Schedule<K> {
-    /// Also draws the details of each fault, so that the seed decides everything.
+    /// Draws the schedule and the details of each fault, so that the seed decides everything.
     pub rng: StdRng,
     kinds: Vec<K>,
     /// The kinds that have not had their turn in this round.

@@ -57,9 +57,9 @@ impl Report {
 /// What a member adds to its [`Report`] from protocol 10 on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Details {
-    /// The other members that respond to it.
+    /// The other members that respond to the reporting member.
     pub(crate) reaches: BTreeSet<u64>,
-    /// The size of its records. None if it does not know.
+    /// The size of the member's records. None if the member does not know.
     pub(crate) record_bytes: Option<u64>,
 }
 

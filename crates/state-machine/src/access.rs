@@ -135,7 +135,7 @@ impl Credential {
         self.expires_ms.is_none_or(|expires_ms| !time::has_passed(expires_ms, clock_ms))
     }
 
-    /// Whether it is an admin credential that never expires.
+    /// Whether the credential grants admin and never expires.
     fn is_lasting_admin(&self) -> bool {
         self.expires_ms.is_none() && self.grants.cluster.contains(&ClusterVerb::Admin)
     }

@@ -119,7 +119,7 @@ pub enum Answer {
     },
     /// The record is COMPLETE now.
     Completed(Completion),
-    /// The same token has completed the record before. The first payload and times stay.
+    /// The command's token has completed the record before. The first payload and times stay.
     AlreadyComplete(Completion),
     /// The record was released and is now absent.
     Released,

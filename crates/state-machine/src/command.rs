@@ -73,7 +73,7 @@ pub enum Command {
     CountRecords(CountRecords),
     /// Changes the placement of the members or of the leader. Only a leader proposes it.
     Place(PlacementChange),
-    /// The same transition for several records: all of them or none.
+    /// One transition for several records: all of them or none.
     All(Box<All>),
     /// Ends a lease for an operator, so that the next acquire takes the record over.
     HandOver(Release),
@@ -143,7 +143,7 @@ pub struct Extend {
     pub not_after_ms: Option<u64>,
 }
 
-/// The same transition for several records.
+/// One transition for several records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct All {
     /// 1 to [`ALL_NAMES`] different names.
@@ -168,7 +168,7 @@ pub enum Transition {
 }
 
 impl Transition {
-    /// The same transition, as a command for the record `name`.
+    /// The transition as a command for the record `name`.
     #[must_use]
     pub fn of(&self, name: &Name) -> Command {
         let name = name.clone();

@@ -156,7 +156,7 @@ impl QuotaChange {
 }
 
 impl Quota {
-    /// Whether it has counted the record with this token, if there is one.
+    /// Whether the quota has counted the record with this token, if there is one.
     fn counts(&self, name: &Name, token: u64) -> bool {
         self.counting.as_ref().is_none_or(|counting| {
             token > counting.since || counting.after.as_ref().is_some_and(|after| name <= after)

@@ -68,18 +68,18 @@ impl Record {
         }
     }
 
-    /// Whether it is IN_PROGRESS, and no acquire may steal it.
+    /// Whether the record is IN_PROGRESS, and no acquire may steal it.
     #[must_use]
     pub fn is_manual(&self) -> bool {
         matches!(self.state, State::InProgress { ttl_until_ms: NEVER_MS, .. })
     }
 
-    /// Whether it is IN_PROGRESS, and is never purged.
+    /// Whether the record is IN_PROGRESS, and is never purged.
     pub(crate) fn is_kept(&self) -> bool {
         matches!(self.state, State::InProgress { ttl_until_ms: UNTIL_TAKEN_MS.., .. })
     }
 
-    /// Whether its lease was ended early, by an abandon or a hand-over. Only then does a
+    /// Whether the record's lease was ended early, by an abandon or a hand-over. Only then does a
     /// lease end where it began.
     pub(crate) fn is_lease_ended(&self) -> bool {
         matches!(self.state, State::InProgress { lease_until_ms, .. } if lease_until_ms == self.acquired_ms)

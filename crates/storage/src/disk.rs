@@ -166,7 +166,7 @@ pub(crate) enum Family {
     Records,
     /// State: deadline (u64, big-endian), stored name -> its summary, if the catalog covers it.
     Deadlines,
-    /// Both databases: a few named values. The state also has its lease index here.
+    /// A few named values, in the log and in the state. The state also has its lease index here.
     Meta,
 }
 

@@ -52,7 +52,7 @@ impl Socket {
     }
 }
 
-/// Both halves as one, for code that does not split a connection.
+/// A socket reads and writes as one stream, for code that does not split a connection.
 impl AsyncRead for Socket {
     fn poll_read(
         mut self: Pin<&mut Self>,

@@ -108,7 +108,7 @@ pub(crate) enum Action {
     Resign(u64),
     /// Leadership moves to this voter, for its region.
     Prefer(u64),
-    /// These learners get votes, in one change.
+    /// Gives votes to one or two learners, in one change.
     Promote(u64, Option<u64>),
 }
 

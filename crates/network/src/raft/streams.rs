@@ -27,7 +27,7 @@ struct State {
 }
 
 impl Streams {
-    /// These members get heartbeats only.
+    /// Sends only heartbeats to `members`.
     pub(crate) fn pause(&self, members: BTreeSet<u64>) {
         self.0.lock().paused = members;
     }

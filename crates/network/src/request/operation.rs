@@ -38,7 +38,7 @@ pub(crate) struct Rules<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Audited {
     IfDenied,
-    /// Also if the caller is an operator, who can end any holder's lease with it.
+    /// If the operation is denied, or if the caller is an operator, who can end any holder's lease.
     AsEnding,
     Always,
 }

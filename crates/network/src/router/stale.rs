@@ -31,7 +31,7 @@ async fn authorize(router: &Router, admitted: &Admitted) -> Result<(), Refusal> 
         .await
 }
 
-/// The same deadlines, with half of the time that is left for the answer.
+/// A copy of `deadlines`, with half of the time that is left for the answer.
 fn halfway(deadlines: Deadlines) -> Deadlines {
     let left = deadlines.answer.saturating_duration_since(Instant::now());
     Deadlines { answer: deadlines.answer - left / 2, ..deadlines }

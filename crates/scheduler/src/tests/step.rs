@@ -81,7 +81,7 @@ fn after_its_wait_a_request_tries_again_only_for_another_free_slot() {
     }
 }
 
-/// Its acquire may commit, so it must not be refused.
+/// A handed-over acquire may commit, so its request must not be refused.
 #[test]
 fn a_request_learns_of_its_handover_even_if_it_was_superseded_or_withdrawn_since() {
     for is_withdrawn in [false, true] {

@@ -32,8 +32,9 @@ pub struct Waiter {
     is_charged: bool,
     /// Whether the attempt may wait again, and so keeps its position.
     may_return: bool,
-    /// Both as of the last look.
+    /// The request's turn, as of the last look.
     turn: Turn,
+    /// Whether the wait had ended, as of the last look.
     is_over: bool,
     has_other_free_slots: bool,
 }
@@ -87,7 +88,7 @@ pub enum Step {
     },
     /// Sleep until woken, or until the wait ends. Meanwhile a release may take the acquire along.
     Sleep {
-        /// Also wake at this cluster time, when a lease or a result expires.
+        /// The cluster time at which a lease or a result expires. The waiter wakes then at the latest.
         expiry_ms: Option<u64>,
     },
 }
@@ -95,11 +96,11 @@ pub enum Step {
 /// The outcome of a waiter's acquire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// It has the slot.
+    /// The waiter's attempt has the slot.
     Granted,
     /// Another attempt has the slot.
     Taken,
-    /// It has not entered the log, although this node still leads.
+    /// The acquire has not entered the log, although this node still leads.
     Shed,
     /// Any other answer or error.
     Other,

@@ -33,7 +33,7 @@ struct History {
 struct Event {
     index: u64,
     stamp_ms: u64,
-    /// Also missing if the node is uncertain of it.
+    /// The event's age. Missing from earlier builds, and if the node is uncertain of the age.
     age_ms: Option<i64>,
     command: String,
     holder: Option<String>,

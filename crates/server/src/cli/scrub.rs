@@ -18,11 +18,11 @@ const ANSWER: Duration = Duration::from_secs(20);
 /// What became of each member.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Members {
-    /// No file of these has the bytes.
+    /// The members whose files no longer have the bytes.
     pub(super) scrubbed: Vec<u64>,
-    /// These are away, or have failed.
+    /// The members that are away, or have failed.
     pub(super) not_scrubbed: Vec<u64>,
-    /// Why those have failed that answer.
+    /// The errors of the members that responded but failed.
     #[serde(skip)]
     pub(super) errors: Vec<anyhow::Error>,
 }

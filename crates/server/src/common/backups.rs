@@ -129,7 +129,7 @@ impl Directory {
         format!("{}{EXTENSION}", Timestamp::now().strftime(STEM))
     }
 
-    /// The same name with the incarnation, so that no other cluster in a bucket can have it.
+    /// Adds the incarnation to `name`, so that no other cluster in a bucket can have that name.
     pub(crate) fn shared_name(name: &str, origin: &Origin) -> String {
         format!("{}-{}{EXTENSION}", name.trim_end_matches(EXTENSION), origin.incarnation())
     }

@@ -50,7 +50,7 @@ pub(crate) fn harmless(text: &str) -> String {
     harmless
 }
 
-/// The same JSON, with escapes also for the control characters that JSON allows in a text.
+/// A copy of `json`, with escapes also for the control characters that JSON allows in a text.
 pub(crate) fn harmless_json(json: &str) -> String {
     let mut harmless = String::with_capacity(json.len());
     for character in json.chars() {

@@ -394,7 +394,7 @@ impl Drop for LocalCluster {
     }
 }
 
-/// The same address with a higher port.
+/// Adds `ports` to the port of `address`.
 pub(crate) fn above(address: &str, ports: u16) -> anyhow::Result<String> {
     let mut address: SocketAddr = address.parse().context("not an IP address and a port")?;
     let port = address.port().checked_add(ports).context("the base port is too high")?;

@@ -36,7 +36,7 @@ fn newcomer(
     Newcomer::new(member(&config.node), members, cluster_id, (Arc::new(Tcp), security))
 }
 
-/// The same settings with an id. A node with an empty directory and `--id auto` gets one here.
+/// Adds an id to the settings. A node with an empty directory and `--id auto` gets one here.
 pub(crate) async fn with_id(
     config: &Config,
     security: &Security,

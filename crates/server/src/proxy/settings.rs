@@ -68,7 +68,7 @@ pub(super) struct Checked {
 }
 
 impl ProxySettings {
-    /// These flags, above the settings of a file. Its relative paths begin at its folder.
+    /// Overrides the settings in `file` with the flags. Relative paths in `file` begin at its folder.
     fn above(self, file: &Path) -> Result<Self, Invalid> {
         let mut below: Self =
             input::read_toml(file).map_err(|why| Invalid::argument("config", why))?;

@@ -497,7 +497,7 @@ async fn a_crash_between_an_install_and_the_purge_leaves_a_usable_log() {
     assert_eq!(node.entries(0, 99).await.unwrap(), [blank(4, 20)]);
 }
 
-/// The same log, with a crash at each write of the install.
+/// The log ends with an entry of a later term than the snapshot. The install crashes at each write.
 #[tokio::test]
 async fn a_crash_during_an_install_leaves_a_usable_log() {
     let leader = filled(&SimulatedDisk::default(), &entries(4, 20)).await;

@@ -44,7 +44,7 @@ impl Http {
         Self { address, access: None }
     }
 
-    /// The same API, called in another way.
+    /// A copy of this client that calls the API with `access`.
     #[must_use]
     pub fn with(&self, access: Option<Access>) -> Self {
         Self { access, ..self.clone() }

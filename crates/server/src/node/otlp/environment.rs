@@ -24,7 +24,8 @@ pub(super) struct Environment {
 }
 
 impl Environment {
-    /// Also returns why variables are ignored. Those texts have no value: a header may be a secret.
+    /// Returns the settings, and the reasons why variables are ignored. The reasons omit the values,
+    /// because a header may be a secret.
     pub(super) fn read(variable: impl Fn(&str) -> Option<String>) -> (Self, Vec<String>) {
         let mut from = Variables { variable, ignored: Vec::new() };
         let attributes = from.first(&["OTEL_RESOURCE_ATTRIBUTES".to_owned()], pairs);
