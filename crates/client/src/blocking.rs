@@ -79,9 +79,9 @@ impl Client {
         Ok(Self { client, runtime: thread::runtime()? })
     }
 
-    /// Prepares an action that runs once for a scope and key. Duplicates get its stored result. See
-    /// [`Client::once`](crate::Client::once).
-    /// After an error, or if its caller dies, a later call can run the action again.
+    /// Prepares an action that runs once for a scope and key. After the action has completed,
+    /// duplicates get its stored result. See [`Client::once`](crate::Client::once). After an error,
+    /// or if its caller dies, a later call can run the action again.
     pub fn once(&self, scope: &str, key: &str) -> Once {
         Once { once: self.client.once(scope, key), runtime: self.runtime.clone() }
     }
@@ -139,9 +139,10 @@ impl Client {
         OnceMany { many: self.client.once_many(scope, items, key), runtime: self.runtime.clone() }
     }
 
-    /// Blocks until pending results are recorded or given up. Call it before the program exits.
-    /// Calls that are waiting for a lock fail with [`LockError::Closed`]. The client can be used
-    /// afterwards. See [`Client::close`](crate::Client::close).
+    /// Blocks until pending results are recorded or given up, but does not wait for running
+    /// actions. Call it before the program exits. Calls that are waiting for a lock fail with
+    /// [`LockError::Closed`]. The client can be used afterwards. See
+    /// [`Client::close`](crate::Client::close).
     pub fn close(&self) {
         self.runtime.block_on(self.client.close());
     }
@@ -160,8 +161,8 @@ impl Client {
         Lease { lease, runtime: self.runtime.clone() }
     }
 
-    /// Acquires a record. Waits up to `wait` if another attempt holds it. See
-    /// [`Client::acquire`](crate::Client::acquire).
+    /// Acquires a record, without automatic heartbeats. Waits up to `wait` if another attempt holds
+    /// it. See [`Client::acquire`](crate::Client::acquire).
     ///
     /// # Errors
     /// [`CallError`].
@@ -328,8 +329,8 @@ impl<I, P> OnceMany<I, P> {
         OnceMany { many: set(self.many), runtime: self.runtime }
     }
 
-    /// Runs the action for each item whose lease this call acquires, in this thread and in their
-    /// order. Returns one outcome per item, including duplicates. See
+    /// Runs the action for each item whose lease this call acquires and still holds, in this thread
+    /// and in their order. Returns one outcome per item, including duplicates. See
     /// [`OnceMany::run`](crate::OnceMany::run).
     pub fn run<T, E>(self, mut action: impl FnMut(I, LeaseHandle) -> Result<T, E>) -> Outcomes<T, E>
     where
@@ -350,9 +351,9 @@ impl<I, P> OnceMany<I, P> {
         runtime.block_on(progress.finish())
     }
 
-    /// Calls the action once, in this thread, with all the items whose leases this call acquires,
-    /// if there are any. The action must return one result per item, in the same order: with a
-    /// wrong count, the items are completed without results. See
+    /// Calls the action once, in this thread, with all the items whose leases this call acquires
+    /// and still holds, if there are any. The action must return one result per item, in the same
+    /// order: with a wrong count, the items are completed without results. See
     /// [`OnceMany::run_together`](crate::OnceMany::run_together).
     pub fn run_together<T, E>(
         self,

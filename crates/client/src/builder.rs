@@ -72,7 +72,8 @@ impl ClientBuilder {
         self
     }
 
-    /// The display name of the holder, such as a host, pod or worker. At most 128 characters.
+    /// The display name of the holder, such as a host, pod or worker. At most 128 characters. The
+    /// default is empty, or `host:pid` for a lock.
     pub fn holder(mut self, holder: impl Into<Box<str>>) -> Self {
         self.holder = Holder::new(holder);
         self
@@ -80,7 +81,7 @@ impl ClientBuilder {
 
     /// The region of the client, as in `tenure server --region`. Calls and heartbeats then prefer
     /// the nearest endpoint in this region, which can serve duplicates without a round trip to the
-    /// leader. Retries, listings and operator commands go to the leader.
+    /// leader. Retries, listings and operator commands ignore the region.
     pub fn region(mut self, region: impl Into<String>) -> Self {
         self.region = Some(region.into());
         self
@@ -173,15 +174,15 @@ impl ClientBuilder {
         self
     }
 
-    /// The clock on which leases are counted, for tests. Heartbeats then run in the runtime in
-    /// which the first lease was acquired, not on their own thread.
+    /// The clock on which leases are counted, for tests. Heartbeats then run in the runtime of a
+    /// caller that acquired a lease, not on their own thread.
     pub fn clock(mut self, clock: Arc<dyn BootTime>) -> Self {
         self.clock = Some(clock);
         self
     }
 
-    /// Replaces the TCP connector, for tests. Heartbeats then run in the runtime in which the first
-    /// lease was acquired, not on their own thread.
+    /// Replaces the TCP connector, for tests. Heartbeats then run in the runtime of a caller that
+    /// acquired a lease, not on their own thread.
     pub fn dialler(mut self, net: Arc<dyn Dialler>) -> Self {
         self.net = Some(net);
         self

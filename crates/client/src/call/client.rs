@@ -303,8 +303,9 @@ impl Client {
 
     /// Sends one low-level command, and returns the cluster's response. An acquire of one record
     /// waits up to `wait` (at most a day) for another holder, even across a leader change. Outcomes
-    /// such as `in_progress` and `lease_lost` are returned as `Ok`. A response means that a
-    /// majority of the nodes has the command on disk, or that the command changed nothing.
+    /// such as `in_progress` and `lease_lost` are returned as `Ok`, unless an earlier try may have
+    /// committed. A response means that a majority of the nodes has the command on disk, or that
+    /// the command changed nothing.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.

@@ -27,7 +27,7 @@ pub struct Config {
     pub endpoints: Vec<String>,
     /// The id of the cluster. The default is the cluster of the first node that is reached.
     pub cluster_id: Option<String>,
-    /// The region of the client, so that an endpoint in this region serves its duplicates. See
+    /// The region of the client, so that an endpoint in this region can serve its duplicates. See
     /// [`ClientBuilder::region`](crate::ClientBuilder::region).
     pub region: Option<Region>,
     /// The time limit for one request, including its retries: 10 s by default. A call's `wait` is
@@ -63,8 +63,8 @@ pub struct Config {
 }
 
 /// The pauses between the retries of a call. They double from `pause_min` up to `pause_max`, with
-/// jitter. If a node asks for a longer pause (`Retry-After`), the client makes it. There is no
-/// maximum number of retries.
+/// jitter. A node can ask for a longer pause (`Retry-After`). Retries are limited by the call's
+/// timeout, not by a count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retry {

@@ -8,13 +8,14 @@ use tenure_api::{Cause, Refusal};
 
 use tenure_transport::{ConnectionError, DialError};
 
-/// Why a call failed. Outcomes such as `in_progress` and `lease_lost` are responses, not errors.
+/// Why a call failed. Outcomes such as `in_progress` and `lease_lost` are responses, not errors,
+/// unless an earlier try may have committed: see [`CallError::Unknown`].
 ///
 /// This enum is closed: a command was refused, was never proposed, or may have committed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum CallError {
-    /// The request was refused, and the client does not retry it. No record changed. A later call
-    /// can succeed if the cause is temporary, as with [`Refusal::Restoring`],
+    /// The request was refused, and the client does not retry it. This request changed no record. A
+    /// later call can succeed if the cause is temporary, as with [`Refusal::Restoring`],
     /// [`Refusal::StorageFull`] or [`Refusal::QuotaExceeded`].
     #[error("refused")]
     Refused(#[source] Refusal),
@@ -22,15 +23,15 @@ pub enum CallError {
     /// is safe to send again unchanged. Repeating an erase could delete a later run's result.
     #[error("the outcome is unknown")]
     Unknown {
-        /// The response to a retry, if there was one. It does not tell whether an earlier try
-        /// committed.
+        /// The outcome of the last retry, such as `in_progress` or `lease_lost`, if it had one. It
+        /// does not tell whether an earlier try committed.
         seen: Option<Box<Decided>>,
         /// Why the last try failed, if it did.
         #[source]
         last: Option<Obstacle>,
     },
-    /// No node accepted the command, or answered the read, before the client gave up. No record
-    /// changed, and the call can be retried.
+    /// No node accepted the command, or answered the read, before the client gave up. This request
+    /// changed no record, and can be retried.
     #[error("no node accepted the request before the deadline")]
     Unavailable {
         /// Why the last try failed.
@@ -40,8 +41,8 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// The detailed cause of a node's last `overloaded` or `no_leader` response, if the node gave a
-    /// cause. The cause of `no_leader` is reported only with
+    /// The detailed cause of the `overloaded` or `no_leader` response that ended the call, if the
+    /// node gave a cause. The cause of `no_leader` is reported only with
     /// [`Client::with_causes`](crate::Client::with_causes).
     #[must_use]
     pub fn refusal_cause(&self) -> Option<Cause> {
@@ -52,7 +53,8 @@ impl CallError {
         }
     }
 
-    /// The last refusal of a node, if that ended the call.
+    /// The last refusal of a node, if that ended the call. `None` for [`Obstacle::Leader`]: use
+    /// [`CallError::refusal_cause`] then.
     #[must_use]
     pub fn refusal(&self) -> Option<&Refusal> {
         match self {
@@ -73,13 +75,14 @@ impl CallError {
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// The client has no endpoints.
+    /// The client has no endpoints. Calls do not report this, because building such a client fails.
     #[error("no endpoints are configured")]
     NoEndpoints,
     /// The deadline passed before there was a connection.
     #[error("no connection before the deadline")]
     NoConnection,
-    /// The client could not connect to any endpoint.
+    /// The client could not connect to any endpoint: for example, the nodes are down, fail TLS
+    /// verification or belong to another cluster.
     #[error("{}", undialled(.0))]
     Dial(#[source] Arc<DialError>),
     /// The node did not respond in time, or the connection broke or had too many requests in

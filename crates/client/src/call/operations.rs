@@ -35,12 +35,12 @@ pub enum AcquireOutcome {
     /// The action has run before, and must not run again. The payload, if any, is the stored result
     /// or a [`NotKept`](crate::NotKept) marker.
     Replay(Replay),
-    /// Another attempt holds the record.
+    /// Another attempt holds the record, or the record waits for an operator in a manual scope.
     InProgress {
         /// What is left of the holder's lease, in milliseconds. Zero means that the lease has
         /// expired or was abandoned in a manual scope, where an operator must resolve it.
         retry_after_ms: u64,
-        /// The name of the holder.
+        /// The current holder's display name, which may be empty.
         holder: Holder,
         /// The current holder's fencing token.
         token: Token,
@@ -56,7 +56,7 @@ pub enum AcquireOutcome {
         /// The fingerprint (hash) of this request.
         received: Fingerprint,
     },
-    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
+    /// The deadline, `not_after_ms`, passed before the command was applied. Nothing changed.
     TooLate,
 }
 
@@ -102,12 +102,12 @@ pub enum CompleteOutcome {
     /// The record is now complete. Duplicates get the result, unless it exceeded the cluster's
     /// maximum result size for the scope.
     Completed(Completion),
-    /// The record was already completed with this token. Its first result and timestamps are
-    /// unchanged.
+    /// The record was already completed with this token, possibly by an earlier try of this call.
+    /// Its first result and timestamps are unchanged.
     AlreadyComplete(Completion),
-    /// The lease is lost: the fencing token is stale.
+    /// The result was not stored: the record is absent, or has another fencing token.
     LeaseLost(LeaseLost),
-    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
+    /// The deadline, `not_after_ms`, passed before the command was applied. Nothing changed.
     TooLate,
 }
 
@@ -118,9 +118,9 @@ pub enum ReleaseOutcome {
     /// The record is deleted. After a lost response, this is also the outcome if the client's retry
     /// finds the record absent or held by another token.
     Released,
-    /// The lease is lost: the fencing token is stale.
+    /// Nothing changed: the record is absent, already complete, or has another fencing token.
     LeaseLost(LeaseLost),
-    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
+    /// The deadline, `not_after_ms`, passed before the command was applied. Nothing changed.
     TooLate,
 }
 
@@ -132,9 +132,9 @@ pub enum AbandonOutcome {
     /// lost response, this is also the outcome if the client's retry finds the record absent or
     /// held by another token.
     Abandoned,
-    /// The lease is lost: the fencing token is stale.
+    /// Nothing changed: the record is absent, already complete, or has another fencing token.
     LeaseLost(LeaseLost),
-    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
+    /// The deadline, `not_after_ms`, passed before the command was applied. Nothing changed.
     TooLate,
 }
 
@@ -159,8 +159,8 @@ pub enum AcquireAllOutcome {
         /// expired lease. Always false from nodes that do not support `abandon`.
         manual: bool,
     },
-    /// The action has run before, and must not run again. The payload, if any, is the stored result
-    /// or a [`NotKept`](crate::NotKept) marker.
+    /// All the records were completed with the same token and result, so the action must not run
+    /// again. The payload, if any, is the stored result or a [`NotKept`](crate::NotKept) marker.
     Replay(Replay),
     /// One of the records cannot be acquired, and so none was.
     Blocked {
@@ -170,7 +170,7 @@ pub enum AcquireAllOutcome {
         /// The state of the record that could not be acquired.
         by: Blocker,
     },
-    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
+    /// The deadline, `not_after_ms`, passed before the command was applied. Nothing changed.
     TooLate,
 }
 
@@ -185,9 +185,10 @@ pub enum ExtendOutcome {
         /// When the lease expires, in milliseconds of cluster time.
         lease_until_ms: u64,
     },
-    /// The lease is lost: the fencing token is stale.
+    /// The lease was not extended: the record is absent, complete or abandoned, or has another
+    /// fencing token.
     LeaseLost(LeaseLost),
-    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
+    /// The deadline, `not_after_ms`, passed before the command was applied. Nothing changed.
     TooLate,
 }
 
@@ -197,11 +198,11 @@ pub enum ExtendOutcome {
 pub enum EraseOutcome {
     /// The record is deleted. The next caller can acquire it.
     Erased,
-    /// There was no record.
+    /// There was no record, or its TTL had expired.
     Absent,
     /// The record is IN_PROGRESS. It was not deleted, because the erase's `in_progress` was false.
     InProgress,
-    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
+    /// The deadline, `not_after_ms`, passed before the command was applied. Nothing changed.
     TooLate,
 }
 
@@ -216,7 +217,7 @@ pub enum PurgeOutcome {
         /// Whether more expired records remain to be deleted.
         more: bool,
     },
-    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
+    /// The deadline, `not_after_ms`, passed before the command was applied. Nothing changed.
     TooLate,
 }
 
@@ -232,8 +233,8 @@ pub fn new_attempt() -> Attempt {
     attempt
 }
 
-/// Creates an acquire command for the record `name`, with a new attempt ID, a lease of 30 s and a
-/// TTL of 24 h.
+/// Creates an acquire command for the record `name`, with a new attempt ID, a lease of 30 s, a TTL
+/// of 24 h and an empty holder name.
 #[must_use]
 pub fn new_acquire(name: Name) -> Acquire {
     Acquire {
@@ -248,8 +249,8 @@ pub fn new_acquire(name: Name) -> Acquire {
 }
 
 impl Client {
-    /// Acquires a record. Waits up to `wait` if another attempt holds it. After `Unknown`, this may
-    /// be called again with the same `acquire`.
+    /// Acquires a record, without automatic heartbeats. Waits up to `wait` if another attempt holds
+    /// it. After `Unknown`, this may be called again with the same `acquire`.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
