@@ -34,8 +34,8 @@ pub enum Event {
     /// A result decodes to different data. It is not stored, and duplicates get
     /// [`NotKept`](crate::NotKept).
     LossyResult,
-    /// A result exceeds the cluster's maximum result size for its scope. The record is complete, and
-    /// duplicates get [`NotKept`](crate::NotKept).
+    /// The cluster discarded a result that exceeds its scope's maximum size. The record is
+    /// complete, and later duplicates get [`NotKept`](crate::NotKept).
     OversizedResult(Oversized),
     /// A call has [returned early](crate::Once::return_early), and then its result could not be recorded.
     /// The action may run again.

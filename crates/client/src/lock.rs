@@ -31,7 +31,8 @@ pub struct Lock(LeaseRequest);
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError<E> {
-    /// Not run: the lock was not acquired. After the timeout, this is [`LeaseError::InProgress`].
+    /// Not run: the lock was not acquired. This is [`LeaseError::InProgress`] if the lock was still
+    /// held after the timeout, and [`LeaseError::Call`] in an outage.
     #[error("the lock was not acquired")]
     Lease(#[from] LeaseError),
     /// Not run: the key has a stored result, so it cannot be a lock.

@@ -21,9 +21,9 @@ pub enum OnError {
     /// sees `may_have_run` or, in a manual scope, waits for an operator. Use this if the side
     /// effect may still happen, for example after a payment request has timed out.
     Keep,
-    /// The lease ends at once. The next caller takes over and sees `may_have_run` or, in a manual
-    /// scope, waits for an operator. This is right if the action may have had its effect, and
-    /// nothing of it is still under way.
+    /// The lease ends at once or, after `keep` or a loss, is left to expire. The next caller takes
+    /// over and sees `may_have_run` or, in a manual scope, waits for an operator. This is right if
+    /// the action may have had its effect, and nothing of it is still under way.
     Abandon,
 }
 
@@ -55,7 +55,8 @@ pub enum Cause {
     /// left to expire.
     Chosen(OnError),
     /// The action was cancelled, timed out or interrupted, and has stopped. The record stays, so
-    /// the next holder sees `may_have_run`. A lock outside a manual scope is released instead.
+    /// the next holder sees `may_have_run`. For a lock outside a manual scope, this counts as
+    /// [`OnError::Release`] instead.
     CutOff,
     /// The action may still be running, or its side effect may still happen. The lease is left to
     /// expire.

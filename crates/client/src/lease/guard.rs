@@ -29,7 +29,7 @@ const CONFIRMATIONS: usize = 3;
 /// guard that is dropped ends its lease in the background, as after an action that has failed
 /// ([`Cause::Failed`]): the record is deleted, unless for example an earlier attempt may have run
 /// or the scope is manual. [`Lease::end_on_drop`] changes that. After [`Lease::complete`] was
-/// called, a drop changes nothing: the client keeps trying to record the result.
+/// called, a drop does not release the record: the client keeps trying to record the result.
 ///
 /// [`Lease::lost`], [`Lease::is_lost`] and [`Lease::why_lost`] tell whether the record is lost to
 /// the guard. The threads and tasks of the action use a [`LeaseHandle`]. It also tells when the
@@ -194,8 +194,8 @@ impl Lease {
         self.hold.held.lost()
     }
 
-    /// Whether the record's scope is manual: an operator must resolve an expired lease before
-    /// another caller can acquire it. Always false after [`Client::adopt`].
+    /// Whether the record's scope was manual at the grant: an operator must resolve an expired
+    /// lease before another caller can acquire it. Always false after [`Client::adopt`].
     #[must_use]
     pub fn is_manual(&self) -> bool {
         self.hold.held.grant.is_manual
@@ -209,7 +209,8 @@ impl Lease {
     }
 
     /// Waits until the lease is lost. Another caller may already have taken over, for example after
-    /// this process was paused. A complete that is still in flight does not count as a loss.
+    /// this process was paused. Unlike with [`LeaseHandle::lost`], calling `complete` does not
+    /// itself end the wait.
     ///
     /// # Dropping
     /// Dropping the future changes nothing, and the method can be called again.

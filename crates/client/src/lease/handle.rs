@@ -135,8 +135,8 @@ impl LeaseHandle {
         self.why_lost().is_some()
     }
 
-    /// Why the lease is lost or has ended, or `None` while it is held. [`Lost::Ended`] is reported
-    /// before a complete or a release is sent to the cluster.
+    /// Why the lease is lost or has ended, or `None` while it is held. A lease that was not already
+    /// lost reports [`Lost::Ended`] before a complete or a release is sent to the cluster.
     #[must_use]
     pub fn why_lost(&self) -> Option<Lost> {
         self.held.look(self.clock.now());

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tenure_state_machine::{Fingerprint, Invalid};
 
 /// A problem with a receipt (the row that records a committed transaction). Under a lease, it
-/// prevents the action's result from being stored, and the next holder sees `may_have_run`.
+/// prevents the action's result from being stored until a retry of the transaction succeeds.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Blocked {
@@ -20,12 +20,13 @@ pub enum Blocked {
         /// The fingerprint (hash) of this request.
         received: Fingerprint,
     },
-    /// Another holder's transaction for the same key and step was still open after
-    /// [`Receipt::wait`](crate::receipts::Receipt::wait).
+    /// The transaction's callback did not run: another transaction still locked the receipt row
+    /// after [`Receipt::wait`](crate::receipts::Receipt::wait), or the row's insert kept
+    /// conflicting.
     #[error("in progress: another holder's transaction is still open")]
     InProgress,
-    /// The transaction's callback committed or rolled back by itself, ignored a deadlock, or
-    /// modified its receipt row.
+    /// The callback of this transaction, or of an earlier one for the same key and step, committed
+    /// or rolled back by itself, ignored a deadlock, or modified its receipt row.
     #[error(
         "unfinished receipt: a body must not end its transaction or change tenure_receipts, and must not ignore a deadlock"
     )]

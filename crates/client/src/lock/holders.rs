@@ -20,7 +20,7 @@ const POLL: Duration = Duration::from_millis(100);
 pub struct CurrentHolder {
     /// The holder's fencing token.
     pub token: Token,
-    /// The holder's name, which is empty if it gave none.
+    /// The holder's display name. A lock's default is its client's holder, or else `host:pid`.
     pub holder: Holder,
 }
 

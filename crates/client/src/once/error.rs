@@ -20,9 +20,10 @@ const RECEIPT_RETRY_MS: u64 = 1000;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OnceError<T, E> {
-    /// The caller got neither a lease nor a result, so the action did not run. The exception is an
-    /// action with a SQL receipt: it has started if the receipt found the fingerprint mismatch, or
-    /// another holder's open transaction.
+    /// Usually the caller got neither a lease nor a result, so the action did not run. But a SQL
+    /// receipt reports a fingerprint mismatch or another open transaction from inside a running
+    /// action. In a batch, a repeated key also gets this error if its first item ran but was not
+    /// recorded.
     #[error("not run: no lease and no result")]
     Lease(#[source] LeaseError),
     /// The action has already run, but its stored result is missing or cannot be decoded as this
@@ -145,8 +146,8 @@ impl<T, E> OnceError<T, E> {
         matches!(self, Self::Lease(error) if error.is_expired())
     }
 
-    /// Returns the action's value if the action finished in this call and only storing the value
-    /// failed.
+    /// Returns the action's value from [`OnceError::TooLarge`], [`OnceError::NotRecorded`] or
+    /// [`OnceError::Unwritten`], and `None` from any other error.
     pub fn into_value(self) -> Option<T> {
         match self {
             Self::TooLarge { value, .. }

@@ -27,18 +27,20 @@ pub enum LeaseError {
     Invalid(#[from] Invalid),
     /// Another attempt still holds the record after the wait. See also [`LeaseError::is_expired`].
     /// A SQL receipt that finds another holder's transaction still open also causes this error.
-    /// Then `holder` is empty, `token` is the caller's own, and `retry_after_ms` is 1000.
+    /// Then the action has already started.
     #[error("{}", in_progress(*.retry_after_ms, *.token))]
     InProgress {
-        /// What is left of the holder's lease, in milliseconds. Zero means that the lease has
-        /// expired or was abandoned in a manual scope, where an operator must resolve it.
+        /// What is left of the holder's lease, in milliseconds, or 1000 if a SQL receipt caused the
+        /// error. Zero means that the lease has expired or was abandoned in a manual scope, where
+        /// an operator must resolve it.
         retry_after_ms: u64,
-        /// The name of the holder.
+        /// The holder's display name. Empty if it has none, or if a SQL receipt caused the error.
         holder: Holder,
-        /// The current holder's fencing token.
+        /// The current holder's fencing token, or the caller's own if a SQL receipt caused the
+        /// error.
         token: Token,
         /// Whether this request and the holder's both have fingerprints (request hashes), and these
-        /// differ.
+        /// differ. Always false if a SQL receipt caused the error.
         fingerprint_differs: bool,
     },
     /// The key was already used for a request with a different fingerprint (request hash).
@@ -49,12 +51,13 @@ pub enum LeaseError {
         /// The fingerprint (hash) of this request.
         received: Fingerprint,
     },
-    /// The record was acquired, but lost before it could be used.
+    /// The record was acquired, but lost before it could be used or, for a key that a batch
+    /// repeats, before its first item's result was stored.
     #[error("the lease was lost right after it was acquired")]
     LeaseLost(LeaseLost),
-    /// The acquire was refused, reached no node, or has an unknown outcome. The client gives up a
-    /// possible grant in the background, unless you set [`attempt`](crate::LeaseRequest::attempt):
-    /// then the lease is left to expire.
+    /// The acquire was refused, reached no node, or has an unknown outcome. The client tries to
+    /// give up a possible grant in the background, unless you set
+    /// [`attempt`](crate::LeaseRequest::attempt): then the lease is left to expire.
     #[error("no response to the acquire")]
     Call(#[source] Box<CallError>),
     /// The record was acquired, but the cluster responded too slowly for the lease to be used

@@ -27,8 +27,8 @@ pub trait ErrorPolicy<E> {
     /// Decides how the lease ends when an error cannot show whether the side effect happened: the
     /// action panicked, or [`ErrorPolicy::after`] chose `Release` although an earlier attempt [may
     /// have run](crate::LeaseHandle::may_have_run). The default, `Keep`, lets the lease expire. The
-    /// lease of a dropped action is left to expire if this returns `Keep`, and is otherwise
-    /// abandoned.
+    /// lease of a dropped action is left to expire if this returns `Keep`, and otherwise ends with
+    /// [`Cause::CutOff`].
     fn after_break(&self) -> OnError {
         OnError::Keep
     }

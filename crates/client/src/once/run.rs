@@ -121,9 +121,9 @@ impl Client {
 }
 
 impl<P> Once<P> {
-    /// How long the lease lasts without a heartbeat: 30 s by default. Outside a manual scope, other
-    /// callers wait up to this long after a holder has crashed. The lease does not limit how long
-    /// the action may take. See [`LeaseRequest::lease`].
+    /// How long the lease lasts without a heartbeat: 30 s by default. Outside a manual scope,
+    /// another caller can take over within this time after a holder has crashed. The lease does not
+    /// limit how long the action may take. See [`LeaseRequest::lease`].
     pub fn lease(mut self, lease: Duration) -> Self {
         self.request = self.request.lease(lease);
         self
@@ -208,18 +208,19 @@ impl<P> Once<P> {
     /// - the client's last complete failed, or another result has been pending for more than 2 s;
     /// - the client would have more than 1,000 pending results, or more than 16 MiB.
     ///
-    /// An enclosing action, handler or lock keeps its lease until the result is recorded or given up.
-    /// For that, this call must run in the same task or thread, or inside [`LeaseHandle::run`] of the
-    /// enclosing lease. The enclosing call waits within its own time limit, and then ends its lease in
-    /// the background.
+    /// An enclosing `once`, handler or lock keeps its lease until the result is recorded or given
+    /// up; `run_together` keeps only its first item's lease. This call must run in the same task or
+    /// thread, or inside [`LeaseHandle::run`] of the enclosing lease. The enclosing call waits
+    /// within its own time limit, and then ends its lease in the background.
     pub fn return_early(mut self) -> Self {
         self.returns_early = true;
         self
     }
 
-    /// How long to try to record a result, before the call ends with [`OnceError::NotRecorded`].
-    /// The default is the client's time limit for a call. The recording continues in the background
-    /// if [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) is longer.
+    /// The maximum time to wait for the result to be recorded. After that, or after a refusal such
+    /// as a full disk, the call ends with [`OnceError::NotRecorded`]. The default is the client's
+    /// time limit for a call. Retries continue in the background until both this time and
+    /// [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) have passed.
     pub fn record_within(mut self, limit: Duration) -> Self {
         self.record_within = limit;
         self
@@ -256,8 +257,9 @@ impl<P> Once<P> {
     /// # Dropping
     /// A waiting call leaves its queue. If the action is running, it is dropped, and its lease is
     /// abandoned in the background ([`Cause::CutOff`](crate::Cause)). The lease is left to expire
-    /// instead if a task or a thread still has a [`LeaseHandle`] of it, or if [`Once::on_error`]
-    /// says so. If the action has returned a value, the value is still recorded in the background.
+    /// instead after `keep`, if a task or a thread still has a [`LeaseHandle`] of it, or if
+    /// [`Once::on_error`] says so. If the action has returned a value, the value is still recorded
+    /// in the background.
     pub async fn run<T, E, F, R>(self, action: F) -> Result<Done<T>, OnceError<T, E>>
     where
         T: Serialize + DeserializeOwned,

@@ -20,7 +20,8 @@ pub enum ReceiptError {
     #[error("the table tenure_receipts does not exist. Create it with:\n{schema}")]
     #[non_exhaustive]
     NoTable {
-        /// The SQL statements that create the missing table.
+        /// The SQL statements that create the table in the connection's default schema or database.
+        /// For another location, use [`Table::schema`](super::Table::schema).
         schema: &'static str,
     },
     /// The callback did not run, because an earlier call left a receipt (the row that records a

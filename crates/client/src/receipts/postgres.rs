@@ -108,8 +108,9 @@ pub async fn sweep(db: &Client, older_than: Duration, batch: u32) -> Result<u64,
 
 impl LeaseHandle {
     /// Runs `body` in a tokio-postgres transaction, and commits its result with it, as a receipt (a
-    /// row in `tenure_receipts`). If the record already has a receipt, returns that result without
-    /// running `body`. A second transaction under this lease needs its own [`Receipt::step`].
+    /// row in `tenure_receipts`). If the key already has a receipt, even from a released or expired
+    /// record, returns that result without running `body`. A second transaction under this lease
+    /// needs its own [`Receipt::step`].
     ///
     /// # Errors
     /// The errors of [`LeaseHandle::transaction_with`]. A connection that is in a transaction already

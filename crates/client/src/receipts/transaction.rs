@@ -64,9 +64,10 @@ where
 
 impl LeaseHandle {
     /// Runs `body` in a transaction, and commits its result with it, as a receipt (a row in
-    /// `tenure_receipts`). If the record has a receipt already, this returns its result, and `body`
-    /// does not run. The cluster still stores what the enclosing action returns. A second
-    /// transaction under this lease needs its own [`Receipt::step`].
+    /// `tenure_receipts`). If the key already has a receipt, even from a released or expired
+    /// record, this returns its result, and `body` does not run. An enclosing `once` still stores
+    /// its action's own result. A second transaction under this lease needs its own
+    /// [`Receipt::step`].
     ///
     /// # Errors
     /// The error of `body`, after a rollback, or a [`ReceiptError`]. After a [`Blocked`] error or a

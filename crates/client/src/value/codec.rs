@@ -66,7 +66,7 @@ impl Codec {
         })
     }
 
-    /// Decodes a value. It must take up all the bytes.
+    /// Decodes one value from `bytes`. Trailing data is an error.
     ///
     /// # Errors
     /// [`CodecError`].
