@@ -163,10 +163,11 @@ public final class AsyncTenure {
    * Waits for the distributed lock {@code name}, normally in FIFO order, runs {@code block}, and
    * releases the lock when the block's {@code CompletionStage} completes. The lock is left to
    * expire instead after {@link HeldLock#keep} or a failure that {@link Cause#of(Throwable)}
-   * classifies as unsure, such as that of {@code orTimeout}. Under the manual takeover policy, any
-   * failure leaves the lock for an operator. Losing the lock does not stop the block, so watch
-   * {@link HeldLock#lost}. The future fails with {@link LeaseLostException} if the block succeeded
-   * but the lock was lost, and with {@link InProgressException} after {@link LockOptions#timeout}.
+   * classifies as unsure, such as {@code orTimeout} on that stage. Under the manual takeover
+   * policy, any failure leaves the lock for an operator. Losing the lock does not stop the block,
+   * so watch {@link HeldLock#lost}. The future fails with {@link LeaseLostException} if the block
+   * succeeded but the lock was lost, and with {@link InProgressException} after {@link
+   * LockOptions#timeout}.
    */
   public <T> CompletableFuture<T> lock(
       Name name,
@@ -246,7 +247,7 @@ public final class AsyncTenure {
    * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
    * token} is the fencing token from {@code acquire}. The future fails with {@link
    * LeaseLostException} if the token is stale, as after a takeover. Under the manual takeover
-   * policy, the next caller waits for an operator instead.
+   * policy, callers get {@link InProgress} instead, until an operator acts.
    */
   public CompletableFuture<Void> abandon(Name name, long token, Options options) {
     return send(
@@ -272,8 +273,9 @@ public final class AsyncTenure {
 
   /**
    * Atomically stores {@code payload}, which may be null, as the result of all the keys in {@code
-   * names}, and ends their leases. Repeating the call does not replace the result. {@code token} is
-   * the fencing token from {@code acquireAll}.
+   * names}, and ends their leases. The size limit is 1 MiB divided by the number of keys. Repeating
+   * the call does not replace the result. {@code token} is the fencing token from {@code
+   * acquireAll}.
    */
   public CompletableFuture<Completed> completeAll(
       List<Name> names, long token, Payload payload, Options options) {
@@ -311,8 +313,8 @@ public final class AsyncTenure {
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
    * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}. Under the manual takeover policy, the next caller waits for an
-   * operator instead.
+   * from {@code acquireAll}. Under the manual takeover policy, callers get {@link InProgress}
+   * instead, until an operator acts.
    */
   public CompletableFuture<Void> abandonAll(List<Name> names, long token, Options options) {
     return send(
@@ -323,7 +325,8 @@ public final class AsyncTenure {
   /**
    * Waits up to {@code atMost} for the current holder of the key {@code name} to finish, without
    * acquiring the key. The outcome says whether the key has completed, has no record, has an
-   * expired lease, or is still held. A timeout is not an error: it gives {@link Waited.StillHeld}.
+   * expired lease, or is still held after that time ({@link Waited.StillHeld}). In an outage, the
+   * future fails with {@link UnavailableException} after {@code atMost} plus the client's timeout.
    */
   public CompletableFuture<Waited> await(Name name, Duration atMost) {
     return send(

@@ -23,7 +23,10 @@ public final class CallInterruptedException extends TenureException {
     this.canCommit = canCommit;
   }
 
-  /** Returns whether the interrupted command may have taken effect, or may still do so. */
+  /**
+   * Returns whether the interrupted command may have taken effect, or may still do so. False while
+   * waiting for a lock, because the client gives up a late grant in the background.
+   */
   @Override
   public boolean canCommit() {
     return canCommit;

@@ -58,13 +58,16 @@ public final class CallReport {
 
   /**
    * Returns whether the call took over an earlier holder's expired or abandoned lease, and then
-   * started its action.
+   * started its action. False if only a retried request got the response to that takeover.
    */
   public boolean tookOver() {
     return tookOver;
   }
 
-  /** Returns the time until the call had its lease, a stored result or a refusal. */
+  /**
+   * Returns the time from the start of the call until its action started or, if none did, until the
+   * call ended.
+   */
   public Duration waitDuration() {
     return waitDuration;
   }

@@ -49,7 +49,8 @@ public final class CallTracker {
 
   /**
    * Notes that the measured call's action has thrown {@code error}, or has returned if {@code
-   * error} is null. This ends the action's time. Repeated calls are ignored.
+   * error} is null. This ends the action's time. Only the first call after {@link #actionStarted}
+   * counts.
    */
   public void actionEnded(Throwable error) {
     if (lease != null && !action.isDone()) {

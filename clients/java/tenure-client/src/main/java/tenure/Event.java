@@ -4,7 +4,7 @@ import java.time.Duration;
 
 /**
  * An event for metrics, such as a replayed duplicate, which the client sends to each {@link
- * TenureBuilder#listener}.
+ * TenureBuilder#listener}. Low-level commands, such as {@link Tenure#acquire}, cause no events.
  *
  * @param kind what happened
  * @param scope the scope (namespace) of the key concerned

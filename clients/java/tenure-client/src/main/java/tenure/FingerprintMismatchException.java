@@ -26,7 +26,10 @@ public final class FingerprintMismatchException extends TenureException {
     this.received = received;
   }
 
-  /** Returns the fingerprint (request hash) that the earlier call stored with the key. */
+  /**
+   * Returns the fingerprint (request hash) that the key was used with before: by an earlier call,
+   * or by an earlier item of the same batch.
+   */
   public String stored() {
     return stored;
   }

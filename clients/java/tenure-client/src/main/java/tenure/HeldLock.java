@@ -59,10 +59,10 @@ public final class HeldLock {
   }
 
   /**
-   * Returns whether the previous holder may have left its work unfinished, because it did not
-   * release the lock, as after a crash. The value can also be true after a retried acquire request.
-   * It is false once that holder's record has expired, normally 24 hours after it acquired the
-   * lock.
+   * Returns whether the previous holder did not release the lock, as after a crash, so its work may
+   * be unfinished. A block that throws normally does release the lock. The value can also be true
+   * after a retried acquire request. It is false once that holder's record has expired, normally 24
+   * hours after it acquired the lock.
    */
   public boolean mayHaveRun() {
     return lease.mayHaveRun();

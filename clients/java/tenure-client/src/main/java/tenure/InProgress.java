@@ -6,8 +6,9 @@ import java.time.Duration;
  * The response to an acquire if another caller holds the key's lease, so the action must not run
  * here.
  *
- * @param retryAfter the time until that lease expires, unless its holder renews it
- * @param holder the holder's display name, or empty
+ * @param retryAfter the time until that lease expires, unless its holder renews it; zero if it has
+ *     expired
+ * @param holder the holder's display name, such as {@code host:pid}; may be empty
  * @param token the holder's fencing token
  * @param fingerprintDiffers whether the holder sent a different request hash for this key. False if
  *     either call has none.

@@ -115,7 +115,8 @@ public final class Lease implements Leased, AutoCloseable {
    *
    * <p>The value is true after a takeover from a holder that did not finish, if this attempt ID
    * held the lease before, and in a fallback without the cluster. It is false if the earlier
-   * attempt's record was released or has outlived its TTL.
+   * attempt left no record: it was released, as by default after an exception, has outlived its
+   * TTL, or ran as a fallback.
    */
   public boolean mayHaveRun() {
     return isFallback() || holding.grant.mayHaveRun();
@@ -153,7 +154,7 @@ public final class Lease implements Leased, AutoCloseable {
    * result, the key is not freed: other callers are blocked until the lease expires or, under the
    * manual takeover policy, until an operator resolves it. The next holder sees {@link #mayHaveRun}
    * as true, unless the record has outlived its TTL. You can still store a result, or free the key
-   * with {@link #release}.
+   * with {@link #release}. This method has no effect on a {@linkplain #isFallback fallback lease}.
    */
   public void keep() {
     holding.apply(LeaseState.Step.KEEP);

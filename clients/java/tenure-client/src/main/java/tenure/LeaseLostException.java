@@ -23,10 +23,11 @@ public final class LeaseLostException extends TenureException {
   }
 
   /**
-   * Returns why the lease is no longer held: {@code stolen} (another caller took it over, or an
-   * operator handed it over), {@code absent} (the record is gone), {@code completed} (the key has a
-   * result), {@code expired} (the lease was not renewed in time, or has exceeded {@code maxHold}),
-   * or {@code released} or {@code abandoned} (its own holder ended it).
+   * Returns why the lease is no longer held: {@code stolen} (another caller took it over, an
+   * operator handed it over, or a renewal found it abandoned), {@code absent} (the record is gone),
+   * {@code completed} (the key has a result), {@code expired} (the lease was not renewed in time,
+   * or has exceeded {@code maxHold}), or {@code released} or {@code abandoned} (from {@code check},
+   * after its own holder ended it).
    */
   public String reason() {
     return reason;

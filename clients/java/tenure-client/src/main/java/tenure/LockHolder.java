@@ -19,7 +19,7 @@ public final class LockHolder {
 
   /**
    * Returns the display name of the lock's holder: its {@link LockOptions#holder}, such as its
-   * address, or else its client's holder name. The name may be empty.
+   * address, or else its client's holder name, by default {@code host:pid}. The name may be empty.
    */
   public String holder() {
     return holder;

@@ -37,8 +37,9 @@ public final class LockOptions {
   /**
    * Returns a copy that sets how long to wait for the lock. By default there is no limit, and zero
    * tries once without waiting. If the lock is still held after this time, the call throws {@link
-   * InProgressException}. An outage can add the client's timeout to this time. A call without a
-   * limit waits through outages.
+   * InProgressException}. In an outage, it throws {@link UnavailableException} or {@link
+   * OutcomeUnknownException} after this time plus the client's timeout. A call without a limit
+   * waits through outages.
    */
   public LockOptions timeout(Duration timeout) {
     return new LockOptions(options, Time.checked("timeout", timeout), limit, holder);
@@ -58,7 +59,8 @@ public final class LockOptions {
 
   /**
    * Returns a copy that sets the display name under which {@link Tenure#holders} reports this
-   * holder to others, such as its address. The default is the client's holder name.
+   * holder to others, such as its address. The default is the client's holder name, normally {@code
+   * host:pid}.
    */
   public LockOptions holder(String holder) {
     return new LockOptions(

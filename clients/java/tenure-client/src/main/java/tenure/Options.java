@@ -82,9 +82,9 @@ public final class Options {
 
   /**
    * Returns a copy that sets the time limit for each request to the cluster, including its retries.
-   * The limit excludes the action, and queueing in the client during a burst. {@link #waitUpTo} is
-   * added to the limit, even in an outage. The default is the client's timeout, normally 10
-   * seconds.
+   * The limit does not apply to the action, to renewals and retries in the background, or to
+   * queueing in the client during a burst. {@link #waitUpTo} is added to the limit, even in an
+   * outage. The default is the client's timeout, normally 10 seconds.
    */
   public Options timeout(Duration timeout) {
     return with(copy -> copy.timeout = Time.checked("timeout", timeout));
@@ -142,9 +142,10 @@ public final class Options {
 
   /**
    * Returns a copy that sets whether the call throws {@link ResultNotEncodableException} if its
-   * result changes when it is serialized and deserialized. By default the first caller gets its
-   * value, and the client logs a warning. If the data would differ or cannot be read back,
-   * duplicates get {@link NoResultException} in both modes.
+   * result changes when it is serialized and deserialized. The key is still completed, and
+   * duplicates get {@link NoResultException}. By default the first caller gets its value, the
+   * client logs a warning, and duplicates fail only if the data would differ or cannot be read
+   * back.
    */
   public Options strictResults(boolean strict) {
     return with(copy -> copy.strictResults = strict);

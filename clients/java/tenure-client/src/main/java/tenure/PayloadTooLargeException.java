@@ -1,9 +1,10 @@
 package tenure;
 
 /**
- * Thrown if a result exceeds a fixed limit, such as {@link Payload#MAX_BYTES}, or a gateway's
- * limit, so nothing was stored. This does not end the lease, so you can complete it with a smaller
- * payload. Exceeding a scope's {@code max_result_size} gives a {@link ResultWarning} instead.
+ * Thrown if a result's body exceeds a fixed limit, such as {@link Payload#MAX_BYTES}, or a
+ * gateway's limit, so nothing was stored. This does not end the lease, so you can complete it with
+ * a smaller payload. Exceeding a scope's {@code max_result_size} gives a {@link ResultWarning}
+ * instead.
  */
 public final class PayloadTooLargeException extends TenureException {
   private static final long serialVersionUID = 1;

@@ -45,7 +45,8 @@ public final class ReceiptOptions {
 
   /**
    * Returns the default receipt options: the connection's own schema and isolation level, no step
-   * name, and a wait of 5 seconds for a concurrent transaction with the same key.
+   * name, and a wait of 5 seconds for a concurrent transaction with the same key (on MySQL, {@code
+   * innodb_lock_wait_timeout}).
    */
   public static ReceiptOptions defaults() {
     return DEFAULTS;
@@ -121,8 +122,8 @@ public final class ReceiptOptions {
    * default they work until the connection is closed, so a late statement after a rollback could
    * commit.
    *
-   * <p>A guarded connection is a proxy: use {@link Connection#unwrap} instead of a cast. A
-   * connection or transaction that the caller supplied is never guarded.
+   * <p>A guarded connection is a proxy: use {@link Connection#unwrap} instead of a cast. The option
+   * applies only to a transaction that the client itself begins on a {@code DataSource}.
    */
   public ReceiptOptions guardConnection(boolean guards) {
     return new ReceiptOptions(step, wait, schema, isolation, equivalents, guards);

@@ -4,8 +4,8 @@ import java.time.Duration;
 import java.util.Optional;
 
 /**
- * The state of a key as {@code get} read it: {@link Held} if its action has started but not
- * completed, or {@link Complete}.
+ * The state of a key as {@code get} read it: {@link Held} if it is acquired but not completed, or
+ * {@link Complete}.
  */
 public sealed interface StoredRecord {
   long token();
@@ -17,11 +17,11 @@ public sealed interface StoredRecord {
   At at();
 
   /**
-   * The record of a key whose action has started but not completed. Its lease may have expired.
+   * The record of a key or lock that is acquired but not completed. Its lease may have expired.
    * Times are milliseconds on the cluster's clock, which can lag behind Unix time.
    *
    * @param token the holder's fencing token
-   * @param holder the holder's display name, or empty
+   * @param holder the holder's display name, such as {@code host:pid}; may be empty
    * @param fingerprint the holder's request hash, if it sent one
    * @param acquiredMs when the lease was granted
    * @param leaseUntilMs when the lease expires, unless it is renewed
@@ -46,7 +46,7 @@ public sealed interface StoredRecord {
    * which can lag behind Unix time.
    *
    * @param token the fencing token of the holder that completed the key
-   * @param holder that holder's display name, or empty
+   * @param holder that holder's display name, such as {@code host:pid}; may be empty
    * @param fingerprint that holder's request hash, if it sent one
    * @param payload the stored result, a {@linkplain Payload#isMark placeholder} if it could not be
    *     stored, or null if the holder gave none

@@ -88,7 +88,8 @@ public final class Tenure implements AutoCloseable {
    * manual takeover policy, the key stays blocked until an operator resolves it: see {@link
    * Options#onError}. The action can also run again after a crash: see {@link Lease#mayHaveRun}.
    *
-   * @throws LeaseLostException if the action failed because {@link Options#maxHold} interrupted it
+   * @throws LeaseLostException if the lease was lost before the action started, or the action
+   *     failed because {@link Options#maxHold} interrupted it
    * @throws InProgressException if another call is still running the action after {@link
    *     Options#waitUpTo}
    * @throws NoResultException if the action has already completed, but its result is unavailable
@@ -410,8 +411,8 @@ public final class Tenure implements AutoCloseable {
    * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
    * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
    * token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if the
-   * token is stale, as after a takeover. Under the manual takeover policy, the next caller waits
-   * for an operator instead.
+   * token is stale, as after a takeover. Under the manual takeover policy, callers get {@link
+   * InProgress} instead, until an operator acts.
    */
   public void abandon(Name name, long token, Options options) {
     write(
@@ -423,8 +424,8 @@ public final class Tenure implements AutoCloseable {
    * Expires the lease of the key {@code name} now, but leaves its record. The next caller takes
    * over with {@code mayHaveRun()} true, which warns that the side effect may have happened. {@code
    * token} is the fencing token from {@code acquire}. Throws {@link LeaseLostException} if the
-   * token is stale, as after a takeover. Under the manual takeover policy, the next caller waits
-   * for an operator instead.
+   * token is stale, as after a takeover. Under the manual takeover policy, callers get {@link
+   * InProgress} instead, until an operator acts.
    */
   public void abandon(Name name, long token) {
     abandon(name, token, Options.defaults());
@@ -469,8 +470,9 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Atomically stores {@code payload}, which may be null, as the result of all the keys in {@code
-   * names}, and ends their leases. Repeating the call does not replace the result. {@code token} is
-   * the fencing token from {@code acquireAll}.
+   * names}, and ends their leases. The size limit is 1 MiB divided by the number of keys. Repeating
+   * the call does not replace the result. {@code token} is the fencing token from {@code
+   * acquireAll}.
    */
   public Completed completeAll(List<Name> names, long token, Payload payload, Options options) {
     return write(
@@ -480,8 +482,9 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Atomically stores {@code payload}, which may be null, as the result of all the keys in {@code
-   * names}, and ends their leases. Repeating the call does not replace the result. {@code token} is
-   * the fencing token from {@code acquireAll}.
+   * names}, and ends their leases. The size limit is 1 MiB divided by the number of keys. Repeating
+   * the call does not replace the result. {@code token} is the fencing token from {@code
+   * acquireAll}.
    */
   public Completed completeAll(List<Name> names, long token, Payload payload) {
     return completeAll(names, token, payload, Options.defaults());
@@ -532,8 +535,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
    * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}. Under the manual takeover policy, the next caller waits for an
-   * operator instead.
+   * from {@code acquireAll}. Under the manual takeover policy, callers get {@link InProgress}
+   * instead, until an operator acts.
    */
   public void abandonAll(List<Name> names, long token, Options options) {
     write(
@@ -544,8 +547,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
    * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}. Under the manual takeover policy, the next caller waits for an
-   * operator instead.
+   * from {@code acquireAll}. Under the manual takeover policy, callers get {@link InProgress}
+   * instead, until an operator acts.
    */
   public void abandonAll(List<Name> names, long token) {
     abandonAll(names, token, Options.defaults());
@@ -554,7 +557,8 @@ public final class Tenure implements AutoCloseable {
   /**
    * Waits up to {@code atMost} for the current holder of the key {@code name} to finish, without
    * acquiring the key. The outcome says whether the key has completed, has no record, has an
-   * expired lease, or is still held. A timeout is not an error: it gives {@link Waited.StillHeld}.
+   * expired lease, or is still held after that time ({@link Waited.StillHeld}). In an outage, this
+   * method throws {@link UnavailableException} after {@code atMost} plus the client's timeout.
    */
   public Waited await(Name name, Duration atMost) {
     return call(
