@@ -29,7 +29,7 @@ class At:
     term: int
     """The Raft term."""
     now_ms: int
-    """The cluster time, in milliseconds."""
+    """The cluster time that the request saw, in milliseconds. For a read, it may lag behind."""
     via: str | None = None
     """How the request was served: "leader" (directly), "forwarded" (to the leader) or "local" (by a
     follower, from its own state). None if the response does not say."""
@@ -68,7 +68,8 @@ class TookOver:
     result. Its action may have had its side effect."""
 
     token: int
-    """The previous holder's fencing token."""
+    """The record's previous fencing token: its holder's, or a newer one from an operator's
+    hand-over."""
     holder: str
     """The previous holder's display name."""
     acquired_ms: int
@@ -117,8 +118,9 @@ class SlotAcquired(Acquired):
 
 @dataclass(frozen=True)
 class Holder:
-    """The current holder of a lock: its fencing ``token``, and the display name that it gave as
-    ``holder``, such as its address. ``holder`` is None if the cluster reports no name."""
+    """The current holder of a lock: its fencing ``token``, and its display name ``holder``, which
+    in this client defaults to ``hostname:pid``. ``holder`` is None if the cluster reports no
+    name."""
 
     token: int
     holder: str | None
@@ -151,7 +153,8 @@ class InProgress:
     the record."""
 
     retry_after_ms: int
-    """The milliseconds left on the holder's lease, which the holder may still extend."""
+    """The milliseconds left on the holder's lease, or 0 if it has expired. The holder may still
+    extend the lease."""
     holder: str
     """The holder's display name."""
     token: int
@@ -262,7 +265,7 @@ class RecordInProgress:
     acquired_ms: int
     lease_until_ms: int
     lease_left_ms: int
-    """The milliseconds left on the lease."""
+    """The milliseconds left on the lease, or 0 if it has expired or was abandoned."""
     ttl_until_ms: int
     """When the record expires if it is not completed, in milliseconds of cluster time. A lease that
     lasts longer keeps the record, and a complete restarts the TTL. Under the manual takeover
@@ -335,7 +338,7 @@ class Member:
     """The last Raft log index that this member is known to have. None unless the status comes from
     the leader."""
     silent_ms: int | None
-    """The milliseconds since the responding node last heard from this node, or None if unknown."""
+    """The milliseconds since the responding node last heard from this member, if known."""
 
 
 @dataclass(frozen=True)

@@ -56,11 +56,11 @@ class Idempotency:
     set, because a replay never reaches ``app``.
 
     With ``receipt``, the handler runs in a SQL transaction, ``request.state.transaction``, that
-    also stores the response, so the writes in that transaction commit at most once. By default, a
-    status of 307, 308, or 400 and above rolls them back. ``receipt`` is a SQLAlchemy engine or
-    session factory (synchronous or asynchronous), an asyncpg Pool, an AsyncAdapter, or a function
-    that returns an async context manager for a connection. ``receipt_schema`` is the database
-    schema of the table ``tenure_receipts``.
+    also stores a successful response, so the writes in that transaction commit at most once. By
+    default, a status of 307, 308, or 400 and above rolls them back. ``receipt`` is a SQLAlchemy
+    engine or session factory (synchronous or asynchronous), an asyncpg Pool, an AsyncAdapter, or a
+    function that returns an async context manager for a connection. ``receipt_schema`` is the
+    database schema of the table ``tenure_receipts``.
     """
 
     def __init__(

@@ -37,7 +37,8 @@ class Event:
 
     ``what`` says what happened to a record in ``scope``:
 
-    - "ran": an action ran, and its record is complete, with or without a stored result.
+    - "ran": this client completed a record, normally after running its action. The result may also
+      have come from an earlier run's SQL receipt, or may not have been kept.
     - "replayed": a duplicate found its key completed, and did not run the action. This is reported
       even if the stored result is unavailable.
     - "took_over": a call took over a lease that had expired or was abandoned.
@@ -70,7 +71,7 @@ class Cluster:
     route: Route
     clock: ClusterClock
     name: str | None
-    """The name of the holder, if the program has chosen one."""
+    """The display name on this client's leases, or None for ``hostname:pid``."""
     timeout: float = TIMEOUT
     send_timeout: float = SEND_TIMEOUT
     dial_timeout: float = DIAL_TIMEOUT
@@ -91,7 +92,7 @@ class Cluster:
 
     @property
     def holder(self) -> str:
-        """The name of the holder. By default it names this process, also after a fork."""
+        """The display name on this client's leases: by default, the current ``hostname:pid``."""
         return _process_name(os.getpid()) if self.name is None else self.name
 
     def current_credential(self) -> str | None:
@@ -119,7 +120,7 @@ class Cluster:
         return UNWATCHED if self.telemetry is None else self.telemetry.call(operation, scope, key)
 
     def warn_once(self, warning: str) -> None:
-        """Logs a warning about how the program uses this client."""
+        """Logs a warning about how the program uses this client, once per distinct text."""
         if warning not in self._warned:
             self._warned.add(warning)
             log.warning("%s", warning)

@@ -40,7 +40,8 @@ def _restore(kind: type[TenureError], args: tuple[Any, ...], state: dict[str, An
 
 class InvalidArgument(TenureError, ValueError):
     """An argument is invalid, so the call was refused and a retry will not help. ``field`` is the
-    name of the argument, if known, and ``detail`` says what is wrong."""
+    name of the argument or of its HTTP API field (such as "lease_ms"), if known, and ``detail``
+    says what is wrong."""
 
     def __init__(self, detail: str, field: str | None = None) -> None:
         super().__init__(detail if field is None or field in detail else f"{field}: {detail}")
@@ -170,8 +171,9 @@ class OutcomeUnknown(TenureError):
 
 class AlreadyInProgress(TenureError):
     """Another caller holds the lease or lock, or has a transaction open on the same SQL receipt,
-    and did not finish within this call's wait. This call has not run its action or transaction:
-    retry later.
+    and did not finish within this call's wait. Retry later. For a lease or lock, this call's action
+    has not started. For a receipt, only the transaction has not run: the action around it may have
+    had other side effects.
 
     ``holder`` is that caller's display name, and ``retry_after_ms`` is the number of milliseconds
     left on its lease (for a receipt, they are "" and 1000). ``fingerprint_differs`` means that the
@@ -216,7 +218,8 @@ class AlreadyComplete(TenureError):
 
 class Unsure(Exception):
     """Raise this exception from an action that failed but may have had its side effect, for example
-    after a timeout.
+    after a timeout. In an HTTP handler, call ``current_lease().keep()`` instead, because the
+    framework may catch the exception first.
 
     The client then lets the lease expire, and the next holder within the TTL sees ``may_have_run``,
     so it can check before it repeats the side effect. After an ordinary exception, the client may
@@ -273,9 +276,9 @@ class ResultTooLarge(NotRecorded):
 
 
 class ResultNotSerializable(NotRecorded):
-    """The action ran and returned ``value``, but its result cannot be stored: the codec cannot
-    encode it, the cluster refuses the payload as invalid, or it fails the ``strict_results`` check.
-    ``__cause__`` is the original exception.
+    """The action ran and returned ``value``, but its result cannot be stored. For example, the
+    codec cannot encode it, the cluster refuses the payload as invalid, or it fails the
+    ``strict_results`` check. ``__cause__`` is the original exception.
 
     The record is completed without its result: the action does not run again, and duplicates raise
     :class:`ResultNotKept`.

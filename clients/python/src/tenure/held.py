@@ -79,7 +79,8 @@ class Held:
 
         True after a takeover from a holder that stored no result. Also true if this attempt ID
         already held the lease, as after a lost response, and on a middleware's ``fallback``. False
-        if the earlier run's record was released or has outlived its TTL.
+        if the earlier run left no record: it ran on ``fallback``, or its record was released,
+        erased or has outlived its TTL.
         """
         return self.took_over is not None or self.acquired.resumed
 
@@ -104,14 +105,15 @@ class Held:
         instead of being released or abandoned at once. Other callers are blocked until it expires
         (in a manual scope, until an operator resolves it), and the next holder within the TTL sees
         ``may_have_run``. Call this method if work may continue in the background. If the action
-        returns a result, that is still stored."""
+        returns a result, that is still stored. On a middleware's ``fallback``, there is no lease to
+        keep."""
         self._holding.keep()
 
     def response_failed(self) -> None:
         """Tells the ``Idempotency-Key`` middleware that the current response is incomplete, for a
-        stream whose error the middleware cannot see. The response is not stored, and a retry that
-        runs the handler again sees :attr:`may_have_run`. Call this method before the stream
-        ends."""
+        stream whose error the middleware cannot see. The response is not stored, so a retry can run
+        the handler again. If this request has a lease, that retry sees :attr:`may_have_run`. Call
+        this method before the stream ends."""
         self._holding.break_response()
 
     def close(self) -> None:

@@ -183,7 +183,8 @@ class Cluster:
         """Injects a fault: the next matching request gets the HTTP API error ``code``, such as
         "no_leader", as its response. For a code with an unknown outcome, such as "outcome_unknown",
         the request takes effect first. A code that only some operations return, such as
-        "lease_lost", requires ``op``. Returns the fault's ID, for :meth:`fired`.
+        "lease_lost", requires ``op``. An invalid code raises ValueError. Returns the fault's ID,
+        for :meth:`fired`.
 
         ``op`` restricts the fault to one operation, such as "acquire". ``on`` takes the filters
         ``scope``, ``key`` and ``holder``, and the counts ``skip`` and ``times``: see :meth:`fault`.

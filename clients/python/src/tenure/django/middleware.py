@@ -39,12 +39,12 @@ SETTING = "TENURE_IDEMPOTENCY"
 
 class Idempotency:
     """Django middleware that deduplicates POST and PATCH requests by their ``Idempotency-Key``
-    header. The view runs in a database transaction that also stores its response, so its writes to
-    that database commit at most once. By default, a status of 307, 308, or 400 and above rolls them
-    back. A retry gets the stored response without running the view. By default, a request without a
-    key gets 400, and an anonymous one 403. A response that invites a retry, such as 5xx, 429, 408
-    or 401, is not stored, so the retry runs the view again, as it does after a crash. Under the
-    manual takeover policy, such a retry may need an operator first.
+    header. The view runs in a database transaction that also stores a successful response, so its
+    writes to that database commit at most once. By default, a status of 307, 308, or 400 and above
+    rolls them back. A retry gets the stored response without running the view. By default, a
+    request without a key gets 400, and an anonymous one 403. A response that invites a retry, such
+    as 5xx, 429, 408 or 401, is not stored, so the retry runs the view again, as it does after a
+    crash. Under the manual takeover policy, such a retry may need an operator first.
 
     Put the class last in MIDDLEWARE, and configure it with the dict TENURE_IDEMPOTENCY:
 

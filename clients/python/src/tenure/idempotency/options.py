@@ -34,8 +34,8 @@ class Fallback:
     The same limit applies to storing the response in the cluster."""
     limit: int = 32
     """The maximum number of concurrent requests that run without a lease, or look up a receipt.
-    Further requests wait until one finishes or the cluster recovers. They get 503 once the outage
-    has lasted longer than the client's ``timeout``."""
+    Further requests may wait for one to finish or the cluster to recover, until the outage has
+    lasted about the client's ``timeout``. Otherwise they get 503."""
     cooldown: Duration = 5.0
     """For how many seconds after a failure requests skip the cluster, before one request tries it
     again."""
@@ -76,16 +76,17 @@ class Options:
     gets 413. The body is held in memory."""
     response_limit: int = PAYLOAD_BYTES
     """The maximum size of a stored response body in bytes. The default, 1 MiB, is also the highest
-    value. A larger response is sent but not stored, and its retry gets the error
-    ``response_not_kept`` without running the handler. If the middleware runs the handler in a SQL
-    transaction, a larger success is rolled back instead."""
+    value. A larger response that would otherwise be stored is only sent, and its retry gets the
+    error ``response_not_kept`` without running the handler. If the middleware runs the handler in a
+    SQL transaction, a larger success is instead rolled back and replaced with 500."""
     unstored_headers: Collection[str] = ("set-cookie",)
     """The response headers that are not stored, and so are missing from a replay, in addition to
     ``Date`` and hop-by-hop headers. The default is ``Set-Cookie``, because a replay could restore a
     session that has ended. Your list replaces that default."""
     store: Callable[[Reply], bool] | None = None
     """Decides from the whole response whether to store it, instead of ``stores``. For a body over
-    ``response_limit``, ``stores`` still decides."""
+    ``response_limit``, ``stores`` still decides. If the middleware runs the handler in a SQL
+    transaction, declining a success rolls its writes back and responds with 500."""
     strip: Callable[[Reply], Reply] | None = None
     """Returns the version of a response to store, for example without secrets. The first client
     still gets the original. If ``strip``, ``store`` or ``stores`` raises, the response is sent but
@@ -105,11 +106,12 @@ class Options:
     """The maximum ``Retry-After`` in the middleware's own error responses, rounded up to whole
     seconds (at least 1)."""
     running_limit: int | None = None
-    """The maximum number of deduplicated requests that run, or wait for their lease, at a time.
-    Further requests get 503. By default there is no limit."""
+    """The maximum number of deduplicated requests that run, or wait for their lease, at a time in
+    one process. Further requests get 503, even if their response is stored. By default there is no
+    limit."""
     disconnect_timeout: Duration | None = None
     """For how many seconds a client's disconnect is hidden from an ASGI application, so that the
-    handler can finish. By default it is hidden until the response is stored or exceeds
+    handler can finish. By default it is hidden until the response is complete or exceeds
     ``response_limit``. The option applies only to the ASGI middleware, and cannot be combined with
     ``receipt``."""
     fallback: bool | Fallback | Mapping[str, Any] = False
@@ -118,10 +120,10 @@ class Options:
     manual takeover policy. By default they get 503. Pass True, a :class:`Fallback` or a dict of its
     fields. Requires the Django middleware, or the ASGI middleware with ``receipt``."""
     transaction_limit: int | None = None
-    """The maximum number of requests that have their SQL transaction open at a time. Further
-    requests queue. The default is the connection pool's maximum size minus 1 (at least 1), or no
-    limit if that size is unknown, as in the Django middleware. Requires the Django middleware, or
-    the ASGI middleware with ``receipt``."""
+    """The maximum number of requests that have their SQL transaction open at a time in one process.
+    Further requests queue, and get 503 after ``queue_timeout``. The default is the connection
+    pool's maximum size minus 1 (at least 1), or no limit if that size is unknown, as in the Django
+    middleware. Requires the Django middleware, or the ASGI middleware with ``receipt``."""
     queue_timeout: Duration = 30.0
     """How many seconds a request queues because of ``transaction_limit`` before it gets 503.
     Applies only to the Django middleware, or the ASGI middleware with ``receipt``."""
@@ -137,7 +139,7 @@ class Options:
     """Whether the response may be sent before the cluster has stored it, which saves the latency of
     one commit. Without a receipt, a crash can then repeat a request whose client saw success. The
     option has no effect under the manual takeover policy, or in a worker process that skips
-    Python's exit hooks."""
+    Python's exit hooks, such as Celery's."""
     allow_anonymous: bool = False
     """Whether a request without a principal (an authenticated user) goes to the application without
     deduplication, even if it has a key. By default it gets 403, or 400 if it has no key."""

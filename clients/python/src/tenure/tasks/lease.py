@@ -142,8 +142,8 @@ class AsyncLease(Held):
     ) -> Coroutine[Any, Any, Completed]:
         """Stores ``payload`` as the action's result, and ends the lease. Duplicates get the result
         for ``ttl`` seconds (by default, the TTL of the acquire). A ``payload`` of None completes
-        the record without a result. If the caller is cancelled, the client still stores the result
-        in the background.
+        the record without a result. If the caller is cancelled, or the call raises in an outage,
+        the client still tries to store the result in the background.
 
         A payload over the scope's ``--max-result-size`` completes the record, but is not kept.
         Raises :class:`LeaseLost` if the record was taken over or deleted. After
@@ -154,13 +154,15 @@ class AsyncLease(Held):
 
     def release(self, *, timeout: Duration | None = None) -> Awaitable[Released]:
         """Ends the lease by deleting the record, so that the next caller runs the action as if it
-        were the first. The request is sent even if the caller is cancelled."""
+        were the first. If no node responds in time, the call raises. The request is sent even if
+        the caller is cancelled."""
         return cast("Awaitable[Released]", self._give_back("release", timeout))
 
     def abandon(self, *, timeout: Duration | None = None) -> Awaitable[Abandoned]:
         """Ends the lease at once without a result, but leaves the record, so that the next holder
-        sees ``may_have_run``. In a manual scope, an operator must resolve the record first. The
-        request is sent even if the caller is cancelled."""
+        sees ``may_have_run``. In a manual scope, an operator must resolve the record first. If no
+        node responds in time, the call raises. The request is sent even if the caller is
+        cancelled."""
         return cast("Awaitable[Abandoned]", self._give_back("abandon", timeout))
 
     def _give_back(self, ending: Ending, timeout: Duration | None) -> Awaitable[object]:

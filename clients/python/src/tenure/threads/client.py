@@ -160,7 +160,8 @@ class Client(Settings):
         stored result if the action has already completed. Returns :class:`InProgress` if another
         caller still holds the lease after ``wait`` seconds (by default 0, and at most 24 hours), or
         if an expired lease waits for an operator. Raises :class:`FingerprintMismatch` if the record
-        was completed with a different ``fingerprint`` (a hash of the request).
+        was completed with a different ``fingerprint`` (a hash of the request), and
+        :class:`Unavailable` or :class:`OutcomeUnknown` in an outage.
 
         ``lease`` is how long the lease lasts (30 seconds by default), and ``ttl`` is how long the
         result is stored after completion (24 hours by default). ``attempt`` is the attempt ID,
@@ -368,7 +369,8 @@ class Client(Settings):
         completed. Raises :class:`AlreadyInProgress` if another caller still holds the lease after
         ``wait`` seconds (0 by default), or if an expired lease waits for an operator. Raises
         :class:`FingerprintMismatch` if the record was completed with a different ``fingerprint``,
-        and :class:`LeaseLost` if the lease was lost right after it was granted.
+        and :class:`LeaseLost` if the lease was lost right after it was granted. In an outage, it
+        raises :class:`Unavailable` or :class:`OutcomeUnknown`.
 
         - ``lease``: how long the lease lasts without a heartbeat. The default is 30 seconds. No
           heartbeats are sent outside the block.
@@ -524,10 +526,11 @@ class Client(Settings):
 
         Raises :class:`AlreadyInProgress` if another caller is running the action,
         :class:`FingerprintMismatch` if the key was completed for a different request, and
-        :class:`NoResult` if an earlier result cannot be returned. Raises :class:`NotRecorded`,
-        which has the value, if ``fn`` returned but storing its result failed or timed out. If a
-        retry can help, the client then retries in the background, as it does if the caller is
-        cancelled after ``fn`` returns.
+        :class:`NoResult` if an earlier result cannot be returned. An outage before ``fn`` starts
+        raises :class:`Unavailable` or :class:`OutcomeUnknown`. Raises :class:`NotRecorded`, which
+        has the value, if ``fn`` returned but storing its result failed or timed out. If a retry can
+        help, the client then retries in the background, as it does if the caller is cancelled after
+        ``fn`` returns.
 
         Durations are seconds or timedeltas. The options are:
 
@@ -563,7 +566,8 @@ class Client(Settings):
           briefly see it in progress. A later failure is logged, and counted in
           :attr:`early_return_failures`. The call may still wait, for example in a manual scope,
           with ``shrink``, in a Celery or pool worker process, or while earlier results are backed
-          up.
+          up. An enclosing ``once`` or ``lock`` waits for the result, but
+          ``once_many(together=True)`` can complete items before it is stored.
         """
         given = Given(
             lease=lease,
@@ -695,8 +699,8 @@ class Client(Settings):
         Returns one outcome per item: :class:`Ran`, :class:`Replayed`, :class:`NotKept`,
         :class:`Busy`, :class:`Failed` or :class:`Unrecorded`. ``committable`` on the returned
         sequence is the number of leading items that are done. An exception from ``action``, ``key``
-        or ``fingerprint`` becomes that item's ``Failed``, but a cancellation or an interrupt
-        propagates.
+        or ``fingerprint`` becomes that item's ``Failed``, as does an outage, but a cancellation or
+        an interrupt propagates.
 
         ``lease`` defaults to 30 seconds, and ``ttl``, how long results are stored, to 24 hours.
         ``fingerprint`` returns the hash of an item, or None to skip the check for a reused key.

@@ -98,7 +98,8 @@ class Lease(Held, SignalSafe):
     ) -> Completed:
         """Stores ``payload`` as the action's result, and ends the lease. Duplicates get the result
         for ``ttl`` seconds (by default, the TTL of the acquire). A ``payload`` of None completes
-        the record without a result. The event ``lost`` is set before the request is sent.
+        the record without a result. The event ``lost`` is set before the request is sent. In an
+        outage the call raises, and the client retries in the background once the block ends.
 
         A payload over the scope's ``--max-result-size`` completes the record, but is not kept.
         Raises :class:`LeaseLost` if the record was taken over or deleted. After
