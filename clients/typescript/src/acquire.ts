@@ -19,7 +19,7 @@ export type Attempt = Omit<Acquire, "notAfterMs"> & {
   readonly attempt: string;
   readonly holder: string;
   readonly knownTo: KnownTo;
-  /** Only a lock has it: the number of its slots. */
+  /** The number of a lock's slots. Only a lock sets it. */
   readonly limit?: number | undefined;
 };
 

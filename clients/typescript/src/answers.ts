@@ -97,10 +97,16 @@ export interface Replay {
   readonly at: At;
 }
 
-/** The response to an acquire while another caller holds the lease. */
+/**
+ * The response to an acquire while another caller holds the lease, or while an expired lease waits
+ * for an operator.
+ */
 export interface InProgress {
   readonly outcome: "in_progress";
-  /** The time left on the current holder's lease, in milliseconds. */
+  /**
+   * The time left on the current holder's lease in milliseconds, or 0 if it has expired. Heartbeats
+   * can extend it.
+   */
   readonly retryAfterMs: number;
   readonly holder: string;
   readonly token: number;

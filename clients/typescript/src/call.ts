@@ -51,11 +51,11 @@ export interface Call {
   readonly body?: (waitMs: number, leftMs: number) => Body;
   /** The lane of the sends that do not wait. */
   readonly lane: LaneName;
-  /** Its name in a batch, if it may share one. Its first send then does not wait. */
+  /** The call's command name in a batch, if it may share one. Its first send then does not wait. */
   readonly command?: string | undefined;
   /** Whether a send that is on its way, and does not wait, gets its answer in spite of an abort. */
   readonly lingers?: boolean;
-  /** Whether it waits for a lock or its holder. */
+  /** Whether the call waits for a lock or its holder. */
   readonly isOfLock?: boolean;
   readonly repeat: Repeat;
   /** Is called with what became of each send. */
@@ -133,7 +133,7 @@ class Delivery implements Send {
   #mustWait: boolean;
   /** Whether a node has said that the record is held. */
   #wasHeld = false;
-  /** Whether it has left a node, and no other has decided since. */
+  /** Whether the call has left a node, and no other has decided since. */
   #hasLeft = false;
   #mayShare = true;
   #unsettled = false;

@@ -188,8 +188,8 @@ export class Client implements AsyncDisposable {
    *
    *     await using lease = await client.lease("import", "customers");
    *
-   * Throws {@link AlreadyComplete} or {@link AlreadyInProgress} if the record cannot be acquired,
-   * and {@link LeaseLost} if it was acquired but lost again at once.
+   * Throws {@link AlreadyComplete} if the record is complete, {@link AlreadyInProgress} if it is
+   * held, and {@link LeaseLost} if it was acquired but lost again at once.
    */
   async lease(scope: string, key: Key, options: LeaseOptions = {}): Promise<Lease> {
     return this.leaseAs({ warnsOfLoss: true }, scope, key, options);
@@ -205,11 +205,11 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Acquires a lease, and keeps it alive with heartbeats while `fn` runs. If `fn` returns without
-   * calling `lease.complete`, the record is deleted, so the next caller runs again. After
-   * `lease.keep()`, a receipt or a lost lease, the record remains and the next holder sees
-   * `mayHaveRun`. If `fn` throws, the lease ends as {@link Lease.end} describes. A lost lease does
-   * not by itself fail the call: for mutual exclusion, use {@link lock}.
+   * Acquires a lease, or throws, as {@link lease} does, and sends heartbeats while `fn` runs. If
+   * `fn` returns without calling `lease.complete`, the record is deleted, so the next caller runs
+   * again. After `lease.keep()`, a receipt or a lost lease, the record remains and the next holder
+   * sees `mayHaveRun`. If `fn` throws, the lease ends as {@link Lease.end} describes. A lost lease
+   * does not by itself fail the call: for mutual exclusion, use {@link lock}.
    */
   async withLease<T>(
     scope: string,
@@ -256,8 +256,8 @@ export class Client implements AsyncDisposable {
 
   /**
    * Sends a low-level acquire, which grants a lease or returns the stored result. If another caller
-   * still holds the lease after `waitMs`, it returns `InProgress` and does not throw. No heartbeats
-   * are sent: call `extend` yourself.
+   * still holds the lease after `waitMs`, it returns `InProgress`. No heartbeats are sent: call
+   * `extend` yourself.
    *
    * Every retry uses the same attempt ID, by default a new one. To get your own lease back, pass
    * the `attempt` of an {@link OutcomeUnknown}, or an ID that you stored before a crash.
@@ -279,7 +279,8 @@ export class Client implements AsyncDisposable {
    * Stores an action's result, and ends the lease that `token` holds. A null `payload` completes
    * the record without a result. When this resolves, a majority of the nodes has the record on
    * disk. A result over the scope's `--max-result-size` is dropped with a warning. Throws
-   * {@link LeaseLost} if `token` no longer holds the record.
+   * {@link LeaseLost} if the record is gone or has another token. A second complete with the same
+   * token keeps the first result.
    */
   async complete(
     scope: string,
@@ -297,7 +298,8 @@ export class Client implements AsyncDisposable {
 
   /**
    * Ends the lease that `token` holds by deleting its record, without a result. The next caller can
-   * acquire the key immediately. Throws {@link LeaseLost} if `token` no longer holds the record.
+   * acquire the key immediately. Throws {@link LeaseLost} if the record is gone, complete or taken
+   * over.
    */
   async release(
     scope: string,
@@ -311,8 +313,8 @@ export class Client implements AsyncDisposable {
 
   /**
    * Ends a lease immediately but keeps its record, so that the next holder sees `mayHaveRun`. It
-   * needs cluster version 5 (the cluster-wide feature level). Throws {@link LeaseLost} if `token`
-   * no longer holds the record.
+   * needs cluster version 5 (the cluster-wide feature level). Throws {@link LeaseLost} if the
+   * record is gone, complete or taken over.
    */
   async abandon(
     scope: string,
@@ -326,7 +328,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Extends the lease to at least `leaseMs` from now. This is the holder's heartbeat. Throws
-   * {@link LeaseLost} if `token` no longer holds the record.
+   * {@link LeaseLost} if the record is gone, complete, abandoned or taken over.
    */
   async extend(
     scope: string,
@@ -360,7 +362,8 @@ export class Client implements AsyncDisposable {
 
   /**
    * Waits up to `waitMs` until a record is complete or absent, or its lease has expired. It does
-   * not acquire the record. A timeout is not an error: the result has the outcome "timeout".
+   * not acquire the record. If the record is still held then, the outcome is "timeout". In an
+   * outage, it throws `Unavailable`.
    */
   async wait(scope: string, key: Key, waitMs: number, options: CallOptions = {}): Promise<Waited> {
     return operations.wait(
@@ -372,8 +375,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Deletes up to `limit` records whose TTL has ended: 1000 by default. The cluster also does this
-   * automatically.
+   * Deletes up to `limit` records that have outlived both their TTL and their lease: 1000 by
+   * default. The cluster also does this automatically.
    */
   async purge(limit?: number, options: CallOptions = {}): Promise<Purged> {
     return operations.purge(this.#cluster, limit, this.#cluster.limits(options));

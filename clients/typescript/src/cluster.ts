@@ -31,7 +31,7 @@ type Lanes = Readonly<Record<LaneName, Lane>>;
 const NEAR_LANES = { ...LANES, acquires: 32, endings: 32 };
 /** Most sends that wait at a node. */
 const WAITS = 32;
-/** This part of `lockConnections` is for the waiters that take turns. */
+/** The waiters that take turns get `lockConnections` divided by this number. */
 const TURNS_PART = 4;
 
 /**

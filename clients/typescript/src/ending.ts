@@ -32,7 +32,9 @@ export interface Facts {
   /** Whether `keep()` was called, or a complete was tried. */
   readonly isKept: boolean;
   readonly isLost: boolean;
-  /** Whether it is lost only through `maxHoldMs`, so that the token still holds the record. */
+  /**
+   * Whether the lease is lost only through `maxHoldMs`, so that the token still holds the record.
+   */
   readonly isOverdue?: boolean;
   /** The caller's own choice for "failed". */
   readonly onError: Ending | undefined;

@@ -63,8 +63,8 @@ export class PermissionDenied extends TenureError {
 }
 
 /**
- * A node refused the request with an error `code` that has no class in this package. Nothing has
- * changed.
+ * A node or a gateway refused the request with an error `code` that has no class in this package.
+ * Nothing has changed.
  */
 export class Refused extends TenureError {
   override readonly name = "Refused";
@@ -105,7 +105,7 @@ export class PayloadTooLarge extends TenureError {
 /**
  * The key was already used for a request with a different fingerprint (request hash). The cluster
  * checks this when the record is complete, or when an attempt resumes its own lease, but not on a
- * takeover.
+ * takeover. A receipt transaction compares the fingerprint of its receipt, even after a takeover.
  */
 export class FingerprintMismatch extends TenureError {
   override readonly name = "FingerprintMismatch";
@@ -148,7 +148,8 @@ export class LeaseLost extends TenureError {
 
 /**
  * No node accepted the request before the deadline. Nothing has changed, and the call can be
- * retried. A `Lease` may still retry its complete or release in the background.
+ * retried. A `Lease` may still retry its complete or release in the background. In a request that
+ * runs without the cluster under `fallback`, reading the lease's token also throws this error.
  */
 export class Unavailable extends TenureError {
   override readonly name = "Unavailable";
@@ -185,8 +186,9 @@ export class OutcomeUnknown extends TenureError {
 }
 
 /**
- * Another attempt still holds the record after the wait. The action did not run here. A receipt
- * transaction also throws this error if another open transaction has locked its receipt.
+ * Another attempt still holds the record after the wait, so this call got no lease. A receipt
+ * transaction also throws this error, inside a running action, if another open transaction has
+ * locked its receipt.
  *
  * `expired` says that the holder's lease has ended in a scope whose takeover policy is manual.
  * Nobody takes over until an operator acts.

@@ -51,7 +51,7 @@ export function leaseOf(request: IncomingMessage): Lease | undefined {
 
 /**
  * Reports a failure that the response does not show, such as a stream that ends early. Call it
- * before the response ends. The response is not stored, and a retry that runs the handler sees
+ * before the response ends. The response is not stored, and a retry that takes over the lease sees
  * `mayHaveRun`. A status below 400 is replaced with 500, or the response is cut off if sending has
  * begun. It does nothing if the request is not deduplicated.
  */

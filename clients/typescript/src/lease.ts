@@ -47,7 +47,7 @@ export interface Grant {
   readonly hidesLoss?: boolean | undefined;
   /** Is called after a release or an abandon by `endAfter`. */
   readonly onVacated?: (() => void) | undefined;
-  /** Only a lock has one. */
+  /** The semaphore slot. Only a lock has one. */
   readonly slot?: number | undefined;
 }
 
@@ -69,7 +69,10 @@ export type EndOptions = Pick<CallOptions, "timeoutMs">;
 export class Lease implements AsyncDisposable {
   readonly scope: string;
   readonly key: string;
-  /** The cluster's response that granted this lease. */
+  /**
+   * The cluster's response that granted this lease. Reading it throws `Unavailable` in a request
+   * that runs without the cluster under `fallback`.
+   */
   readonly acquired: Acquired;
   readonly #cluster: Cluster;
   readonly #grant: Grant;
@@ -91,7 +94,10 @@ export class Lease implements AsyncDisposable {
   /** Why the result was refused. */
   #refusal: unknown;
   #hasReturnedEarly = false;
-  /** Whether its action began before the client tracked actions, so that any call may be in it. */
+  /**
+   * Whether the lease's action began before the client tracked actions, so that any call may be in
+   * it.
+   */
   #isUntracked = false;
 
   /** Do not call this constructor. Get a lease from `client.lease` or `client.once`. */
@@ -116,7 +122,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * The fencing token, which increases with each new holder. Pass it to the system that you write
-   * to, so that the system can reject a token smaller than one it has seen.
+   * to, so that the system can reject a token smaller than one it has seen. Reading it throws
+   * `Unavailable` in a request that runs without the cluster under `fallback`.
    */
   get token(): number {
     return this.acquired.token;
@@ -133,13 +140,12 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Whether an earlier attempt may have run the action. If true, check for its side effect before
-   * you repeat it. If that check throws, the next holder also sees `mayHaveRun`, unless `onError`
-   * is "release".
+   * you repeat it. If that check throws, the lease is not released, unless `onError` is "release".
    *
    * This is true after a takeover from another holder, when the same attempt ID resumed its lease
    * after a crash or a lost response, and in a request that runs without the cluster under the
-   * middleware's option `fallback`. It is false if the earlier attempt's record was released or has
-   * outlived its TTL.
+   * middleware's option `fallback`. It is false if the earlier attempt left no record: it ran
+   * without the cluster, or its record was released or has outlived its TTL.
    */
   get mayHaveRun(): boolean {
     return this.tookOver !== null || this.acquired.resumed;
@@ -175,8 +181,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Marks the action's side effect as possible. If the action then ends without a result, the lease
-   * is left to expire instead of being released, and the next holder within the TTL sees
-   * `mayHaveRun`. Storing a result and calling {@link release} still work.
+   * is left to expire instead of being released, and a caller that takes it over within the TTL
+   * sees `mayHaveRun`. Storing a result and calling {@link release} still work.
    */
   keep(): void {
     this.#isKept = true;
@@ -230,8 +236,8 @@ export class Lease implements AsyncDisposable {
   /**
    * The error of a {@link transaction} that prevents the record from being completed, even if you
    * caught it, such as a fingerprint mismatch, another holder's open transaction, or a commit whose
-   * outcome is unknown. {@link complete} then abandons the lease and throws this error. A
-   * successful retry of the same step clears it.
+   * outcome is unknown. {@link complete} then ends the lease without deleting the record, and
+   * throws this error. A successful retry of the same step clears it.
    */
   get receiptError(): Error | undefined {
     return this.#steps?.blocker;
@@ -271,7 +277,7 @@ export class Lease implements AsyncDisposable {
     }
   }
 
-  /** @internal That of the acquire. */
+  /** @internal The fingerprint of the acquire. */
   get fingerprint(): string | undefined {
     return this.#grant.fingerprint;
   }
@@ -299,8 +305,8 @@ export class Lease implements AsyncDisposable {
    *
    * If the cluster does not confirm the result in time, this method throws, and the client keeps
    * retrying in the background. If it throws because the payload is too large (`PayloadTooLarge`)
-   * or invalid, call it again with another payload. If you end the lease after such a refusal, the
-   * record is completed without a result, and duplicates get `NoResult`.
+   * or invalid, call it again with another payload. If you call {@link end} or dispose of the lease
+   * after such a refusal, the record is completed without a result, and duplicates get `NoResult`.
    */
   async complete(
     payload: Payload | null = null,

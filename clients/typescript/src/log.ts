@@ -1,4 +1,7 @@
-/** A logger for background failures that no call throws. `console` satisfies this interface. */
+/**
+ * A logger for warnings, and for background failures that no call throws. `console` satisfies this
+ * interface.
+ */
 export interface Log {
   info(message: string): void;
   warn(message: string): void;

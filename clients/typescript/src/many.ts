@@ -31,14 +31,17 @@ const TURN_MS = 5;
  * hardly made a system call, and a request for each would cost more than the actions.
  */
 const TRIVIAL_MS = 0.01;
-/** The same for the whole action. This time includes other promises that are ready. */
+/**
+ * The result of an action that takes longer in total is also sent before the next one starts. This
+ * time includes other promises that are ready.
+ */
 const TRIVIAL_ASYNC_MS = 0.2;
 /** After an action that took longer, the connections may have gone idle. */
 const SLOW_MS = 1000;
 /** The result of such an action is awaited for this part of the action's time. */
 const SLOW_PART = 20;
 
-/** The options of `onceMany`. */
+/** The options of `onceMany` and `onceTogether`. */
 export interface ManyOptions<Item, T> extends Omit<
   OnceOptions<T>,
   "attempt" | "fingerprint" | "returnEarly"

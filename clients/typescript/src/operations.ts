@@ -123,7 +123,10 @@ function send(cluster: Cluster, command: Command, limits: Limits): Promise<Reply
   return deliver(call, cluster, limits);
 }
 
-/** Of the extends. One that is no number counts as 0: it is refused later, and must set no timer. */
+/**
+ * The shortest lease among the extends. A lease that is not a number counts as 0: it is refused
+ * later, and must set no timer.
+ */
 function shortestLeaseMs(commands: readonly Command[]): number | undefined {
   return commands.reduce<number | undefined>(
     (least, one) => (one.do === "extend" ? Math.min(least ?? Infinity, one.leaseMs) || 0 : least),

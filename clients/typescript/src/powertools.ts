@@ -66,7 +66,8 @@ export interface TenurePersistenceOptions {
 /**
  * A persistence layer for the idempotency utility of AWS Lambda Powertools, which stores its
  * records in a Tenure cluster. Create the client outside the handler, with a `timeoutMs` shorter
- * than the function's timeout.
+ * than the function's timeout. The layer does not see the function's errors, so call `lease.keep()`
+ * before you throw `Unsure`.
  */
 export class TenurePersistenceLayer extends BasePersistenceLayer {
   readonly #client: Client;
@@ -87,8 +88,8 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
 
   /**
    * The lease of the function that runs under `makeIdempotent`: its token, `mayHaveRun` and
-   * `keep()`. Read it at the start of the function, before that calls another idempotent one.
-   * Outside such a function, it is undefined.
+   * `keep()`. It is not renewed while the function runs. Read it at the start of the function,
+   * before that calls another idempotent one. Outside such a function, it is undefined.
    */
   get lease(): Lease | undefined {
     return this.#invocations.running()?.state.lease;

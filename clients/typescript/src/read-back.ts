@@ -9,7 +9,10 @@ import { type Codec, json, markOf } from "./codec.js";
  */
 export interface ReadBackFailure {
   readonly scope: string;
-  /** Whether the result is stored anyway. Otherwise duplicates get `NoResult`. */
+  /**
+   * Whether the result is stored anyway, so that duplicates may get different data or fail to
+   * decode it. If false, duplicates get `NoResult`.
+   */
   readonly stored: boolean;
   readonly error: unknown;
 }

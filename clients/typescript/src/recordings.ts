@@ -10,11 +10,11 @@ export interface Recording {
   readonly hurry?: () => void;
   /** Gives up. */
   readonly stop?: () => void;
-  /** Whether it is a release or an abandon. */
+  /** Whether the recording is a release or an abandon. */
   readonly vacates?: boolean;
   /** Whether giving up loses no result, and only leaves a lease to expire. */
   readonly isCleanup?: boolean | undefined;
-  /** Whether it only reports on another recording, and so is not counted. */
+  /** Whether the recording only reports on another one, and so is not counted. */
   readonly isReport?: boolean;
 }
 

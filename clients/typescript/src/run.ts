@@ -98,7 +98,8 @@ export interface OnceOptions<T> extends LeaseOptions {
    * `process.exit` without `close`, can then repeat an action whose caller saw success, and other
    * clients can briefly see it in progress. A later failure is logged, and counted in
    * `earlyReturnFailures`. The call may still wait, for example in a manual scope, with `shrink`,
-   * on Cloudflare Workers, or while completes fail or are backed up.
+   * on Cloudflare Workers, or while completes fail or are backed up. An enclosing `once` or `lock`
+   * of this client waits for the result, but `onceTogether` does not.
    */
   readonly returnEarly?: boolean | undefined;
 }

@@ -30,7 +30,7 @@ export class Secrets {
     this.#log = log;
   }
 
-  /** It is another object only after a change. */
+  /** The current CA and credential. The object is replaced only after a change. */
   get current(): Access {
     const isFixed = (this.#access.caFile ?? this.#access.credentialFile) === undefined;
     return isFixed || performance.now() < this.#readAt + RELOAD_MS ? this.#access : this.reload();

@@ -43,13 +43,14 @@ export interface ClientOptions {
    */
   readonly recordWithinMs?: number;
   /**
-   * How long `close` waits for cancelled acquires to be withdrawn and for locks to be released: 3 s
-   * by default. Running `lock` callbacks get the first third of that time to finish.
+   * How long `close` waits for cancelled acquires to be withdrawn, for locks to be released, and
+   * for retries that store responses under the middleware's option `fallback`: 3 s by default.
+   * Running `lock` callbacks get the first third of that time to finish.
    */
   readonly closeTimeoutMs?: number;
   /**
    * The maximum number of connections used to wait for locks or watch their holders: 128 by
-   * default. Further waiters take turns.
+   * default. Further waiters take turns, and further watchers poll.
    */
   readonly lockConnections?: number;
   /**
@@ -74,7 +75,10 @@ export interface ClientOptions {
    * TENURE_REGION.
    */
   readonly region?: string;
-  /** The codec that serializes the results of `once`. The default is {@link json}. */
+  /**
+   * The codec that serializes the results of `once`, `onceMany`, `onceTogether` and
+   * `lease.transaction`. The default is {@link json}.
+   */
   readonly codec?: Codec;
   /**
    * A callback for metrics. It gets each {@link Event} of the calls that manage a lease (`once`,
@@ -91,7 +95,8 @@ export interface ClientOptions {
   /** Called when the client warns that a codec cannot read a result back. Use it for metrics. */
   readonly onReadBackFailure?: (failure: ReadBackFailure) => void;
   /**
-   * The logger for background failures that no call throws. By default warnings go to `console`.
+   * The logger for the client's warnings and background failures. By default warnings go to
+   * `console`. The middleware has its own option `log`.
    */
   readonly log?: Log;
   /**

@@ -47,7 +47,8 @@ export interface TestClusterOptions {
 }
 
 /**
- * Selects the requests into which a fault is injected. By default that is only the next request.
+ * Selects the requests into which a fault is injected. By default that is only the next matching
+ * request. Each command of a batch counts as a request.
  */
 export interface On {
   /** Injects the fault only into requests for this operation. */
@@ -195,7 +196,8 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /**
-   * Injects a fault into the requests that match `on`, and returns the fault's ID:
+   * Injects a fault into the requests that match `on`, and returns the fault's ID. Rejects with a
+   * TypeError for an error code that those requests cannot get. The faults are:
    *
    * - `"lose_request"`: the connection breaks before the request arrives, and nothing happens.
    * - `"lose_answer"`: the request is carried out, and the connection breaks before its answer.

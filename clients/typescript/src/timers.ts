@@ -19,7 +19,7 @@ export function afterThisCode(run: () => void): void {
 export const soon: (run: () => void) => void = native?.setImmediate ?? afterThisCode;
 
 class Deadline implements Timer {
-  /** Its place in the heap, or -1. */
+  /** The deadline's place in the heap, or -1. */
   place = -1;
 
   constructor(

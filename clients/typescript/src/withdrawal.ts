@@ -30,7 +30,7 @@ interface Target {
 export class Withdrawal {
   /** When the requests that may have been sent can no longer arrive. 0 if there was none. */
   #arrivesUntil = 0;
-  /** The same for the request that is on its way. */
+  /** When the request that is on its way can no longer arrive. 0 if there is none. */
   #flyingUntil = 0;
   /** Whether a request has had no response, so that it may still arrive. */
   #isInDoubt = false;
@@ -48,7 +48,7 @@ export class Withdrawal {
     this.#flyingUntil = Math.max(this.#flyingUntil, performance.now() + ms);
   }
 
-  /** That request has ended. */
+  /** The request that {@link sending} announced has ended. */
   sent(event: Answered | Failed): void {
     if (event.kind === "answered" || event.sent) {
       this.#arrivesUntil = Math.max(this.#arrivesUntil, this.#flyingUntil);

@@ -29,7 +29,7 @@ type Methods = Record<Name, (...given: unknown[]) => unknown>;
 export interface Framework {
   /** The fields from before the handler. */
   readonly outer: readonly Field[];
-  /** Those of the handler, from all that are sent. */
+  /** Selects the handler's header fields from all that are sent. */
   select(sent: readonly Field[]): readonly Field[];
   /** What the handler has thrown, if the response is the rendering of that. */
   error(): unknown;
@@ -54,7 +54,7 @@ export class HeldResponse {
   readonly #model: Methods;
   readonly #outer: readonly Field[];
   #state: "held" | "streaming" | "deciding" | "open" | "over" = "held";
-  /** It cannot change once the handler has begun to write. */
+  /** The response's status and headers, which cannot change once the handler has begun to write. */
   #head: (Head & { readonly message: string }) | undefined;
   #chunks: Buffer[] = [];
   #size = 0;

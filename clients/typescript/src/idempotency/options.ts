@@ -29,8 +29,8 @@ export interface FallbackOptions {
   readonly timeoutMs?: number | undefined;
   /**
    * The maximum number of concurrent fallback requests and receipt reads per client: 32 by default.
-   * A further request waits until the cluster responds or one of them ends. Once an outage has
-   * outlasted the client's timeout, it gets 503 immediately.
+   * A further request waits for the cluster or a free slot, and gets 503 after the client's
+   * timeout. Once an outage has outlasted that timeout, the 503 is immediate.
    */
   readonly limit?: number | undefined;
   /**

@@ -42,14 +42,17 @@ interface Admission {
   readonly warnings: RouteWarnings;
   readonly receipt: RequestReceipt | undefined;
   readonly fallback: Fallback | undefined;
-  /** Gives its place among the running handlers back. */
+  /** Gives the request's place among the running handlers back. */
   leave(): void;
   refuse(code: Code, more?: More): Reply;
   replay(payload: Payload | null): Promise<Reply>;
   readonly retryAfterS: number;
 }
 
-/** Its handler may run after `begin`. One of `conclude`, `fail`, `breakOff`, `lost` and `giveUp` must follow. */
+/**
+ * A request that holds its record. Its handler may run after `begin`. One of `conclude`, `fail`,
+ * `breakOff`, `lost` and `giveUp` must follow.
+ */
 export class Running {
   readonly lease: Lease;
   readonly #settings: Settings<never>;

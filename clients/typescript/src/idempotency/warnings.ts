@@ -4,7 +4,10 @@ import type { Log } from "../log.js";
 
 /** A route of the application. */
 export interface RouteName {
-  /** The same for all requests of the route: its template, or an object of the framework. */
+  /**
+   * The route's identity, which all of its requests share: its template, or an object of the
+   * framework.
+   */
   readonly id: object | string;
   /** The template, or else the path of a request. */
   readonly path: string;

@@ -13,7 +13,7 @@ const NOT_AWAITED = "a query that the body did not await has failed";
 /** The body of a transaction, or of a savepoint in it. */
 class Span {
   phase: "running" | "returned" | "ended" = "running";
-  /** Why it must not commit. */
+  /** Why the span must not commit. */
   failure: ReceiptError | undefined;
   readonly pending = new Set<Promise<unknown>>();
   queries = 0;

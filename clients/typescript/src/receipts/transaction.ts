@@ -21,9 +21,9 @@ export interface TransactionOptions {
    */
   readonly step?: string | undefined;
   /**
-   * How long to wait for another holder's open transaction on the same receipt: 5 s by default. It
-   * does not limit the statements of your callback. MySQL, unlike MariaDB, uses the connection's
-   * lock timeout instead.
+   * How long to wait for another holder's open transaction on the same receipt before throwing
+   * `AlreadyInProgress`: 5 s by default. It does not limit the statements of your callback. MySQL,
+   * unlike MariaDB, uses the connection's lock timeout instead.
    */
   readonly waitMs?: number | undefined;
   /**

@@ -148,7 +148,7 @@ class Thread {
   }
 }
 
-/** It starts with the first lease of the process. Null if it cannot. */
+/** The heartbeat thread, which starts with the process's first lease. Null if it cannot start. */
 let thread: Thread | null | undefined;
 
 /** Hands the leases of one client to the thread. */

@@ -20,7 +20,10 @@ const BATCH_COMMANDS = 128;
 const BATCH_CHARACTERS = 128 * 1024;
 /** A limit that a gateway has lowered grows by this with each request, in case it was raised. */
 const BATCH_GROWTH = 16;
-/** This route takes only batches. The result for a first attempt is null. */
+/**
+ * The route that looks up stored results. It takes only batches. The result for a first attempt is
+ * null.
+ */
 export const LOOKUP_PATH = "/v1/replays";
 const TIMED_OUT: Failed = { ...LATE, sent: true };
 
@@ -28,11 +31,11 @@ const TIMED_OUT: Failed = { ...LATE, sent: true };
 export interface Send {
   readonly method: string;
   readonly path: string;
-  /** Its name in a batch. Without one it is sent alone. */
+  /** The send's command name in a batch. Without one it is sent alone. */
   readonly command: string | undefined;
   /** The node that it is for. By default the best one at the time of the send. */
   readonly to: Address | undefined;
-  /** How long it may have no answer. */
+  /** How long the send may have no answer. */
   readonly budgetMs: number;
   /**
    * The end of the call. The lane moves it by the time for which the send waits behind others that
@@ -41,9 +44,9 @@ export interface Send {
   deadline: number;
   /** Takes the send out of the queue, or gives it up. It then throws the signal's reason. */
   readonly signal: AbortSignal | undefined;
-  /** Whether it waits for its answer in spite of an abort, once it is on its way. */
+  /** Whether the send waits for its answer in spite of an abort, once it is on its way. */
   readonly lingers: boolean;
-  /** Whether its node may hold it until the record changes. */
+  /** Whether the node may hold the send until the record changes. */
   readonly waits?: boolean;
   readonly trace?: Trace | undefined;
   /** Makes the body, just before it is sent. What it throws, the send throws. */
@@ -75,7 +78,7 @@ class Ticket {
   /** Since when it waits without a move of its deadline. */
   since = performance.now();
   trip: Trip | undefined;
-  /** When its trip times out. */
+  /** When the ticket's trip times out. */
   expiresAt = 0;
   timer: Timer | undefined;
   listener: Timer | undefined;
@@ -121,7 +124,7 @@ class SharedTimer implements Timer {
     this.add(first);
   }
 
-  /** Whether it still runs, has room, and fires no later than `at`. */
+  /** Whether the timer still runs, has room, and fires no later than `at`. */
   serves(at: number): boolean {
     return this.#open > 0 && this.#tickets.length < BATCH_COMMANDS && this.#at <= at;
   }
@@ -145,7 +148,7 @@ export class Lane {
   readonly #connections: number;
   #first: Ticket | undefined;
   #last: Ticket | undefined;
-  /** It shrinks when a gateway refuses a batch for its size. */
+  /** The maximum size of a batch. It shrinks when a gateway refuses a batch for its size. */
   #batchCharacters = BATCH_CHARACTERS;
   /** The timer of the latest send, until a request leaves. */
   #gathering: SharedTimer | undefined;

@@ -18,7 +18,7 @@ const IDLE_MAX = 48;
 
 /** The idle connections by CA and address, the newest last. All clients share them. */
 const pools = new Map<string | undefined, Map<Address, Connection[]>>();
-/** All sockets read into this. */
+/** The buffer that all sockets read into. */
 let buffer: Buffer | undefined;
 
 /** Opens a socket that trusts only `ca`, if that is given. Undefined if the runtime has none. */
