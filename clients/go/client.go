@@ -85,7 +85,8 @@ func (c *Client) Shutdown(ctx context.Context) error {
 type Event struct {
 	Kind  EventKind
 	Scope string
-	// Duration is how long the call waited. It is set only for [EventWaited].
+	// Duration is how long the acquire took, including any wait for another holder. It is set only
+	// for [EventWaited].
 	Duration time.Duration
 }
 

@@ -137,7 +137,8 @@ func (c *Client) CompleteAll(ctx context.Context, names []Name, token uint64, re
 }
 
 // ReleaseAll deletes the named records, so that their next callers run as first attempts. If the
-// token no longer holds one of them, nothing changes, and the error matches [ErrLeaseLost].
+// token no longer holds one of them, nothing changes, and the error matches [ErrLeaseLost]. After a
+// lost response, the call may return nil instead.
 func (c *Client) ReleaseAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpRelease, several(names), token, opts)
 	return err
@@ -145,7 +146,8 @@ func (c *Client) ReleaseAll(ctx context.Context, names []Name, token uint64, opt
 
 // AbandonAll ends the leases of several records immediately but keeps the records, so that their
 // next holders see MayHaveRun. In a manual scope a record waits for an operator. If the token no
-// longer holds one of the records, nothing changes, and the error matches [ErrLeaseLost].
+// longer holds one of the records, nothing changes, and the error matches [ErrLeaseLost]. After a
+// lost response, the call may return nil instead.
 func (c *Client) AbandonAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, several(names), token, opts)
 	return err

@@ -61,8 +61,8 @@ type Config struct {
 	// action, or queueing in the client during a burst. The time that a call may wait for another
 	// holder is added, even in an outage. The default is 10 s.
 	Timeout time.Duration
-	// SendTimeout is how long the client waits for a node's response before it tries another node.
-	// The time that the request may wait for another holder is added. The default is 4 s.
+	// SendTimeout limits how long the client waits for a node's response before it tries another
+	// node. The time that the request may wait for another holder is added. The default is 4 s.
 	SendTimeout time.Duration
 	// DialTimeout is the time limit for connecting to a node. The default is 1 s.
 	DialTimeout time.Duration

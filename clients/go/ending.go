@@ -28,7 +28,8 @@ var (
 	ErrUnsure = errors.New("the action may have had its effect")
 	// ErrNotBegun is for an action to return if it certainly had no side effect. It allows the
 	// lease to be released, even in a manual scope. The record still stays in some cases, for
-	// example after [Lease.Keep] or if an earlier attempt may have run: see [Lease.End].
+	// example in [OnceTogether], after [Lease.Keep], or if an earlier attempt may have run: see
+	// [Lease.End].
 	ErrNotBegun = errors.New("the action has not begun")
 )
 

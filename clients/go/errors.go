@@ -15,8 +15,8 @@ import (
 // The kinds of errors, for [errors.Is]. Test for [ErrNotRecorded] first, and then for [ErrUnknown],
 // because they wrap other kinds.
 var (
-	// ErrInProgress means that another caller holds the record, or has locked its SQL receipt.
-	// [InProgressError] has the details.
+	// ErrInProgress means that another caller holds the record or has locked its SQL receipt, or
+	// that the record waits for an operator. [InProgressError] has the details.
 	ErrInProgress = errors.New("tenure: the record is in progress")
 	// ErrAlreadyComplete means that an earlier call has completed the record. [AlreadyCompleteError]
 	// has its result.
@@ -42,8 +42,9 @@ var (
 	// ErrClosed means that the client was closed, and refuses new acquires.
 	ErrClosed = errors.New("tenure: the client is closed")
 	// ErrUnencodable means that the action ran, but the codec cannot encode its result or, with
-	// [Config.StrictResults], cannot read it back. The client then completes the record with a
-	// marker instead, so that duplicates get [ErrNotKept].
+	// [Config.StrictResults], cannot read it back. [OnceTogether] also reports it for a wrong
+	// number of results. The client then completes the record with a marker instead, so that
+	// duplicates get [ErrNotKept].
 	ErrUnencodable = errors.New("it cannot be serialized")
 	// ErrNotKept means that the action ran in an earlier call, but its result was not stored, for
 	// example because it was too large or could not be encoded.
@@ -55,13 +56,14 @@ var (
 	// committed transaction), for example because the table is missing.
 	ErrReceipt = errors.New("tenure: receipt error")
 
-	// ErrInvalidArgument is the [RefusedError] for a value that is not valid.
+	// ErrInvalidArgument matches the [RefusedError] for a value that is not valid.
 	ErrInvalidArgument error = code("invalid_argument")
-	// ErrUnauthenticated is the [RefusedError] for a credential that is missing, unknown or expired.
+	// ErrUnauthenticated matches the [RefusedError] for a credential that is missing, unknown or
+	// expired.
 	ErrUnauthenticated error = code("unauthenticated")
-	// ErrPermissionDenied is the [RefusedError] for a credential that does not allow the call.
+	// ErrPermissionDenied matches the [RefusedError] for a credential that does not allow the call.
 	ErrPermissionDenied error = code("permission_denied")
-	// ErrAbsent is the [RefusedError] of [Client.Get] for a record that does not exist.
+	// ErrAbsent matches the [RefusedError] of [Client.Get] for a record that does not exist.
 	ErrAbsent error = code("absent")
 )
 
@@ -76,7 +78,7 @@ type RefusedError struct {
 	// Code is the error code of the HTTP API, such as "invalid_argument" or "quota_exceeded".
 	Code   string
 	Detail string
-	// Field names the value that is not valid, if there is one.
+	// Field names the value that is not valid, such as "lease_ms" or "Endpoints". It may be empty.
 	Field string
 	// Verb is the permission that the credential lacks, if Code is "permission_denied".
 	Verb string
@@ -110,7 +112,7 @@ func invalid(field, format string, args ...any) error {
 type InProgressError struct {
 	Holder string
 	// RetryAfter is the time left on the current holder's lease, which heartbeats may extend. It is
-	// 1 s if another transaction has locked the receipt.
+	// 0 if Expired is set, and 1 s if another transaction has locked the receipt.
 	RetryAfter time.Duration
 	// Expired means that the lease has ended in a manual scope. No caller can take it over until an
 	// operator acts.
@@ -226,9 +228,9 @@ func (e *TooLargeError) Is(target error) bool { return target == ErrTooLarge }
 // An UnknownError means that a command may have committed, or still may. It is safe to retry an
 // acquire with the same attempt ID ([WithAttempt]), and a holder's command with the same token.
 type UnknownError struct {
-	// Attempt is the attempt ID of the acquire. Retry with [WithAttempt] to get the lease if it was
-	// granted. It is empty for other commands, and if the client withdraws the acquire itself: see
-	// [WithoutResume].
+	// Attempt is the attempt ID of the acquire or [Client.Withdraw] call. Retry an acquire with
+	// [WithAttempt] to get the lease if it was granted. It is empty for other commands, and if the
+	// client withdraws the acquire itself: see [WithoutResume].
 	Attempt string
 	// Err is the last failure, such as a network error, the context's error or the refusal of a
 	// retry. It does not tell whether an earlier try committed.

@@ -86,11 +86,12 @@ func withHoldLimit(lease *Lease, err error) (*Lease, error) {
 	return lease, err
 }
 
-// Hold acquires a lease, and keeps it alive with heartbeats while f runs. If f returns nil without
-// calling [Lease.Complete], the record is deleted, so the next caller runs again, except after
-// [Lease.Keep], a receipt or a lost lease. [Lease.End] lists these rules, and those for an error of
-// f, which Hold returns. If f returns nil after the lease was lost, so does Hold, unlike
-// [Client.Lock].
+// Hold acquires a lease, and keeps it alive with heartbeats while f runs. If the record is complete
+// or held, f does not run, and the error matches [ErrAlreadyComplete] or [ErrInProgress]. If f
+// returns nil without calling [Lease.Complete], the record is deleted, so the next caller runs
+// again, except after [Lease.Keep], a receipt or a lost lease. [Lease.End] lists these rules, and
+// those for an error of f, which Hold returns. If f returns nil after the lease was lost, so does
+// Hold, unlike [Client.Lock].
 func (c *Client) Hold(ctx context.Context, scope, key string, f func(context.Context, *Lease) error, opts ...Option) error {
 	lease, err := c.Lease(ctx, scope, key, opts...)
 	if err != nil {

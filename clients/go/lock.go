@@ -28,8 +28,9 @@ func (l *Lock) Token() uint64 { return l.lease.Token() }
 // than [WithLimit]. It is always 0 for a mutex.
 func (l *Lock) Slot() int { return l.lease.slot }
 
-// MayHaveRun reports whether the previous holder may have stopped without releasing the lock. It is
-// false if that holder's record has outlived its TTL, by default 24 h from its acquire.
+// MayHaveRun reports whether the previous holder may have stopped without releasing the lock. It
+// can also be true after a lost response to this acquire. It is false if the previous holder's
+// record has outlived its TTL, by default 24 h from its acquire.
 func (l *Lock) MayHaveRun() bool { return l.lease.MayHaveRun() }
 
 // Err returns a [LeaseLostError] if the lock is known to be lost, may have expired, or was
@@ -89,7 +90,7 @@ func (c *Client) lock(ctx context.Context, scope, key string, f func(context.Con
 // A Holder is the current holder of a lock or lease, as [Client.Holders] reports it.
 type Holder struct {
 	Token uint64
-	// Name is the display name that the holder set with [Config.Holder] or [WithHolder].
+	// Name is the holder's display name: by default host:pid. See [Config.Holder] and [WithHolder].
 	Name string
 }
 

@@ -35,8 +35,8 @@ type options struct {
 	waiter                *waiter // of a lock
 }
 
-// WithLease sets how long the lease lasts without a heartbeat, and so how long others wait after a
-// crash. The default is 30 s.
+// WithLease sets how long the lease lasts without a heartbeat, and so, with automatic takeover, how
+// long others wait after a crash. The default is 30 s.
 func WithLease(d time.Duration) Option { return func(o *options) { o.lease = d } }
 
 // WithTTL sets how long the record is stored after completion. After that time, a duplicate runs
@@ -45,8 +45,9 @@ func WithLease(d time.Duration) Option { return func(o *options) { o.lease = d }
 func WithTTL(d time.Duration) Option { return func(o *options) { o.ttl = &d } }
 
 // WithWait lets a call wait up to d for another holder, before it fails with [ErrInProgress].
-// Except for [Client.Lock], d must be at most 24 h. By default [Once] does not wait, and
-// [Client.Lock] waits until its context ends. [OnceTogether] ignores this option.
+// Except for [Client.Lock], d must be at most 24 h. By default [Once] does not wait, [Transact]
+// waits for a locked receipt, and [Client.Lock] waits until its context ends. [OnceTogether]
+// ignores this option.
 func WithWait(d time.Duration) Option { return func(o *options) { o.wait = d } }
 
 // WithTimeout replaces [Config.Timeout], the time limit for each command, in this call. It limits
@@ -91,7 +92,8 @@ func WithNotAfter(t ClusterTime) Option { return func(o *options) { o.notAfter =
 // WithOnError sets whether the lease is released, abandoned or left to expire if the action returns
 // an error. By default it is released, or abandoned if an earlier attempt may have run or the scope
 // is manual. The option does not apply to a cancellation, a timeout, [ErrUnsure], [ErrNotBegun], a
-// lost or kept lease, [OnceTogether] or [Client.Lock]. [Lease.End] lists the rules.
+// lost or kept lease, [OnceTogether] or [Client.Lock]. A lease with a SQL receipt is abandoned
+// instead of released. [Lease.End] lists the rules.
 func WithOnError(ending Ending) Option { return func(o *options) { o.onError = ending } }
 
 // WithCodec sets the codec that serializes this call's result, instead of [Config.Codec].

@@ -17,6 +17,7 @@ var errStillRunning = fmt.Errorf("%w: a transaction is still running", ErrReceip
 
 // ReceiptErr returns the error of a [Transaction] that prevents the record from being completed,
 // such as a commit whose outcome is unknown, or nil. A successful retry of the same step clears it.
+// It is also not nil while a transaction is running.
 func (l *Lease) ReceiptErr() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -23,7 +23,7 @@ import (
 // or another instance is the leader.
 var ErrTaken = errors.New("tenuregocron: another instance has the job")
 
-// An Option changes a [Locker] or an [Elector].
+// An Option changes a [Locker]. An [Elector] uses only [WithLease] and [OnOutage].
 type Option func(*options)
 
 type options struct {
@@ -35,8 +35,9 @@ type options struct {
 	alwaysFinishes bool
 }
 
-// WithLease sets how long a lease lasts without a heartbeat, and so how long other instances wait
-// after one dies. The default is 30 s. It does not limit how long a job may run.
+// WithLease sets how long a lease lasts without a heartbeat, and so, with automatic takeover, how
+// long other instances wait after one dies. The default is 30 s. It does not limit how long a job
+// may run.
 func WithLease(d time.Duration) Option {
 	return func(o *options) { o.lease = d }
 }
@@ -127,7 +128,9 @@ func NewLocker(client *tenure.Client, scope string, gap time.Duration, opts ...O
 }
 
 // Lock acquires the lease for one run of a job. gocron calls it before each run. If another
-// instance is running the job or has just run it, the error matches [ErrTaken].
+// instance is running the job or has just run it, the error matches [ErrTaken]. With [WithPeriod],
+// Lock instead waits for a run of an earlier period, and fails with [ErrSkipped] if the current
+// period ends first.
 //
 // After a slow call or an outage, the previous run's record can outlast its gap. Lock then waits
 // for that record to expire, for up to one gap or the rest of the period, so that the run is not

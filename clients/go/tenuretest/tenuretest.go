@@ -158,6 +158,7 @@ var (
 // Refuse returns a fault that responds with an error code of the HTTP API, such as "no_leader". If
 // the code leaves the outcome unknown, as "outcome_unknown" does, the request is executed first. A
 // code that only some operations can return, such as "lease_lost", needs one of them in [On.Op].
+// [Cluster.Inject] fails the test if the code is unknown or does not fit the operation.
 func Refuse(code string) Fault { return Fault{object{"answer": code}} }
 
 // Delay returns a fault that delays the request by d of cluster time.
@@ -174,7 +175,8 @@ const Always = 1_000_000_000
 // request.
 type On struct {
 	// Op limits the fault to one operation, such as "acquire", "extend" or "complete". If it is empty,
-	// every operation matches. Multi-record commands, such as AcquireAll, never match.
+	// there is no such limit. Withdraw, Holders and multi-record commands, such as AcquireAll,
+	// never match.
 	Op     string `json:"op,omitempty"`
 	Scope  string `json:"scope,omitempty"`
 	Key    string `json:"key,omitempty"`
