@@ -151,8 +151,8 @@ public final class TenureBuilder {
   /**
    * Sets how many threads at a time may run calls without the cluster, relying only on their SQL
    * receipts ({@link ReceiptFallback}). Lookups of receipts count too. The limit protects your
-   * database in an outage: further calls wait, and throw {@link RefusedException} if that takes too
-   * long. The default is 32.
+   * database in an outage: further calls wait, and throw {@link RefusedException} once the outage
+   * is longer than the client's {@link #timeout(Duration) timeout}. The default is 32.
    */
   public TenureBuilder fallbackLimit(int limit) {
     if (limit < 1) {
@@ -259,8 +259,9 @@ public final class TenureBuilder {
 
   /**
    * Adds a metrics listener that receives an {@link Event} whenever a key is completed or replayed,
-   * a lease is taken over or lost, or a wait ends. Low-level commands, such as {@code acquire},
-   * send no events. The listener runs on the client's threads, and must not block.
+   * a lease is taken over or lost, or a call with {@link Options#waitUpTo} gets its response.
+   * Low-level commands, such as {@code acquire} and {@code await}, send no events. The listener
+   * runs on the client's threads, and must not block.
    */
   public TenureBuilder listener(Consumer<Event> listener) {
     listeners.add(requireNonNull(listener, "listener"));
@@ -312,8 +313,8 @@ public final class TenureBuilder {
   /**
    * Creates the client. No connection is opened until the first call.
    *
-   * @throws InvalidArgumentException if a setting or a {@code TENURE_*} environment variable is
-   *     invalid
+   * @throws InvalidArgumentException if there are no endpoints, or a setting or a {@code TENURE_*}
+   *     environment variable is invalid
    */
   public Tenure build() {
     return new Tenure(new Cluster(this));

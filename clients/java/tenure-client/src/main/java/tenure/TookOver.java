@@ -5,7 +5,7 @@ package tenure;
  * That holder may have run the action, in part or completely.
  *
  * @param token the previous holder's fencing token
- * @param holder its display name, or empty
+ * @param holder its display name; this client's default is the host name and the process ID
  * @param acquiredMs when it acquired the lease, in milliseconds on the cluster's clock, which can
  *     lag behind Unix time
  */

@@ -16,8 +16,9 @@ public sealed interface Waited
   record Absent(At at) implements Waited {}
 
   /**
-   * The result of {@code await} if the holder's lease ran out before the key was completed. Another
-   * caller can now take the key over, unless its scope has the manual takeover policy.
+   * The result of {@code await} if the holder's lease expired or was abandoned before the key was
+   * completed. Another caller can now take the key over, unless its scope has the manual takeover
+   * policy.
    */
   record LeaseExpired(At at) implements Waited {}
 
