@@ -25,7 +25,7 @@ public final class Fault {
 
   /**
    * Returns a fault that breaks the connection before the cluster processes the request, so the
-   * request has no effect.
+   * request has no effect. The client retries the request.
    */
   public static Fault loseRequest() {
     return of("lose_request");
@@ -33,7 +33,7 @@ public final class Fault {
 
   /**
    * Returns a fault that lets the cluster process the request, and then breaks the connection, so
-   * the client gets no response.
+   * the client gets no response and retries.
    */
   public static Fault loseAnswer() {
     return of("lose_answer");
@@ -42,8 +42,9 @@ public final class Fault {
   /**
    * Returns a fault that makes the cluster respond to the request with the error {@code code} of
    * the HTTP API, such as {@code no_leader}. The request is processed first only if the code leaves
-   * the outcome unknown, as {@code outcome_unknown} does. A code that only some operations can get,
-   * such as {@code lease_lost}, needs {@link #on(Operation)}, or {@link TestCluster#fault} throws.
+   * the outcome unknown, as {@code outcome_unknown} does. {@link TestCluster#fault} throws unless
+   * every selected operation can get the code, so a code such as {@code lease_lost} needs {@link
+   * #on(Operation)}.
    */
   public static Fault answer(String code) {
     return of(Map.of("answer", code));
@@ -67,7 +68,8 @@ public final class Fault {
 
   /**
    * Returns a fault that makes the client lose its lease: just before the request is processed,
-   * another holder, {@code test-thief}, takes the key over. A completed key is not changed.
+   * another holder, {@code test-thief}, acquires the key, whether it is free or held. A completed
+   * key is not changed.
    */
   public static Fault steal() {
     return of("steal");

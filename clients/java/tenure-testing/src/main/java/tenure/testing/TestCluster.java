@@ -253,9 +253,9 @@ public final class TestCluster implements AutoCloseable {
   }
 
   /**
-   * Simulates a power failure of the leader node, which restarts after one second. Returns that
-   * node's ID without waiting for a new leader or the recovery. Throws unless the cluster has at
-   * least three nodes.
+   * Simulates a power failure of the leader node, which restarts after one second of real time.
+   * Returns that node's ID without waiting for a new leader or the recovery. Throws unless the
+   * cluster has at least three nodes.
    */
   public long crashLeader() {
     return leader("crash", Duration.ofSeconds(1));
@@ -264,9 +264,9 @@ public final class TestCluster implements AutoCloseable {
   /**
    * Injects a failure of the leader node, and returns that node's ID without waiting for a new
    * leader or the recovery. {@code fault} is {@code crash} (power failure), {@code isolate}
-   * (network partition) or {@code pause} (frozen process), which end after {@code lasting} (at most
-   * 10 minutes), or {@code transfer} (hand leadership to another node). Throws unless the cluster
-   * has at least three nodes.
+   * (network partition) or {@code pause} (frozen process), which end after {@code lasting} in real
+   * time (at most 10 minutes), or {@code transfer} (hand leadership to another node). Throws unless
+   * the cluster has at least three nodes.
    */
   public long leader(String fault, Duration lasting) {
     return call("POST", "test/leader", Map.of("do", fault, "for_ms", lasting.toMillis()))

@@ -355,7 +355,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets how long a duplicate request waits for the response of a first request that is still
-     * running, before it gets 409. The default is not to wait.
+     * running, before it gets 409. If the first request fails and frees the key, the duplicate can
+     * run the handler. The default is not to wait.
      */
     public Builder waitUpTo(Duration wait) {
       options = options.waitUpTo(wait);
@@ -415,7 +416,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     /**
      * Sets the maximum size of a response body that is stored for retries. The default, and the
      * maximum, is 1 MiB. A larger response is still sent, but if its status is one that is stored,
-     * its retries get 409. With a {@link #receipt}, it is rolled back instead.
+     * its retries get 409. With a {@link #receipt}, the handler's writes are rolled back instead,
+     * and the client gets 500.
      */
     public Builder responseLimit(long bytes) {
       responseLimit = size("responseLimit", bytes, Payload.MAX_BYTES);
@@ -534,8 +536,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets a function that renders the body of the filter's own error responses, such as the 409
-     * for a request that is still running. If the function throws or returns null, the default body
-     * is sent. Their status and {@code Retry-After} header do not change. The default is {@code
+     * for a request that is still running. The status and the {@code Retry-After} header do not
+     * change. By default, or if the function throws or returns null, the body is {@code
      * application/problem+json}.
      */
     public Builder refusal(Function<Problem, Problem.Body> problem) {
@@ -554,12 +556,12 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Sets whether each deduplicated request runs in one SQL transaction that also stores its
-     * response, as a {@linkplain tenure.Receipts receipt} row. The handler's writes in that
-     * transaction then happen exactly once, even after a crash. They are rolled back if the status
-     * is 307, 308, or 400 and above. This needs a {@link #transactionManager} and the table {@code
-     * tenure_receipts}. The handler must not be asynchronous or forward the request. The default is
-     * false.
+     * Sets whether each deduplicated request runs in one SQL transaction that also stores a
+     * successful response, as a {@linkplain tenure.Receipts receipt} row. The handler's writes in
+     * that transaction then happen exactly once, even after a crash. They are rolled back if the
+     * status is 307, 308, or 400 and above. This needs a {@link #transactionManager} and the table
+     * {@code tenure_receipts}. The handler must not be asynchronous or forward the request. The
+     * default is false.
      */
     public Builder receipt(boolean hasReceipt) {
       receipt = hasReceipt;

@@ -49,14 +49,16 @@ public @interface IdempotentEndpoint {
 
   /**
    * How long a duplicate request waits for the response of a first request that is still running,
-   * such as {@code 5s}, before it gets 409. If empty, the filter's setting applies.
+   * such as {@code 5s}, before it gets 409. If the first request fails and frees the key, the
+   * duplicate can run the handler. If empty, the filter's setting applies.
    */
   String waitUpTo() default "";
 
   /**
-   * Whether this handler runs in one SQL transaction that also stores its response, so that its
-   * writes in that transaction happen exactly once: {@code "true"} or {@code "false"}. If empty,
-   * the filter's setting applies.
+   * Whether this handler runs in one SQL transaction that also stores a successful response, so
+   * that its writes in that transaction happen exactly once: {@code "true"} or {@code "false"}. The
+   * writes are rolled back if the status is 307, 308, or 400 and above. If empty, the filter's
+   * setting applies.
    */
   String receipt() default "";
 

@@ -70,9 +70,7 @@ public final class Problem {
     return code.title.replace(KeyField.DEFAULT_NAME, header);
   }
 
-  /**
-   * Returns an explanation for people of what happened to this request, and what the client can do.
-   */
+  /** Returns an explanation for people of what happened to this request. */
   public String detail() {
     return detail;
   }
