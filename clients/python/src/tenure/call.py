@@ -109,7 +109,7 @@ class Request:
         return self.members
 
     def encoded(self, wait: float) -> bytes | None:
-        """The same as JSON."""
+        """The body of a send, encoded as JSON."""
         body = self.body(wait)
         return None if body is None else encode(body)
 

@@ -117,10 +117,10 @@ class Pooled(Protocol):
     """Whether its own first request has checked the cluster."""
 
     def fileno(self) -> int:
-        """Its descriptor, or -1 if it is closed."""
+        """The connection's file descriptor, or -1 if it is closed."""
 
     def close(self) -> None:
-        """Closes it."""
+        """Closes the connection."""
 
 
 Connection = TypeVar("Connection", bound=Pooled)

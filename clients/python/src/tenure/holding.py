@@ -206,7 +206,7 @@ class Holding:
         return bool(self._inner)
 
     def heartbeat(self) -> bytes:
-        """Its heartbeat as a command of a batch."""
+        """The lease's heartbeat as a command of a batch."""
         if not self._heartbeat:
             command = Extend(self.scope, self.key, self.time.token, self.time.lease)
             self._heartbeat = b'{"extend":%s}' % encode(command.body())

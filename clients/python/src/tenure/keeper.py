@@ -192,7 +192,8 @@ class Keeper:
 
 
 def _warn_of(cleanups: Sized) -> None:
-    """They continue in the background, but the end of the process does not wait for them again."""
+    """Warns of unfinished cleanups. They continue in the background, but the end of the process
+    does not wait for them again."""
     if cleanups:
         what = (
             "%d withdrawals or lease endings remain after close_timeout: their leases will expire"

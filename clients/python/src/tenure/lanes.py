@@ -32,7 +32,8 @@ ROOM = {
 }
 """Most requests in flight: for each node, and waits for all nodes together."""
 NEAR_ROOM = {**ROOM, Kind.ACQUIRE: 8, Kind.HOLDER: 24}
-"""The same for the node of the client's region, whose writes take a round trip over the WAN."""
+"""Maximum requests in flight to the node of the client's region, whose writes take a round trip
+over the WAN."""
 _UNQUEUED = WAITS | {Kind.SINGLE}
 BATCH_COMMANDS = 128
 BATCH_BYTES = 512 * 1024

@@ -23,11 +23,11 @@ class Field(NamedTuple):
 
     name: str
     argument: str | None
-    """Its name in the constructor, if that takes it."""
+    """The field's name in the constructor, if that takes it."""
     is_transient: bool
     """Whether neither the constructor nor equality looks at it, as with a lock or a cache."""
     kind: Any = Any
-    """Its type, if it has no annotation."""
+    """The field's type, if it has no annotation."""
     is_converted: bool = False
 
 

@@ -23,7 +23,7 @@ start_thread: Callable[[Callable[..., object], tuple[Any, ...]], int]
 start_thread = _original("_thread", "start_new_thread")
 thread_id: Callable[[], int] = _original("_thread", "get_ident")
 RLock = _original("_thread", "RLock")
-"""It blocks a whole thread, so nothing may wait or switch greenlets while it is held."""
+"""This lock blocks a whole thread, so nothing may wait or switch greenlets while it is held."""
 poll = _original("select", "poll")
 """None on Windows."""
 READABLE, WRITABLE = _original("select", "POLLIN"), _original("select", "POLLOUT")

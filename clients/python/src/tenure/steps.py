@@ -63,7 +63,7 @@ class Returned(enum.Enum):
     AGAIN = enum.auto()
     """A request before it has failed, or a lookup has found nothing. Choose a node again."""
     ALONE = enum.auto()
-    """It needs a request of its own."""
+    """The send needs a request of its own."""
     FULL = enum.auto()
     """There is no room for it, and its kind does not queue."""
 

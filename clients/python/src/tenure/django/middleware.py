@@ -257,7 +257,7 @@ def _imported(given: Any) -> Any:
 
 
 def _target(request: Any) -> bytes:
-    """The same as with the middleware for ASGI or WSGI, so that a service can switch."""
+    """The request target as the ASGI or WSGI middleware reads it, so that a service can switch."""
     if hasattr(request, "scope"):
         return asgi._target(request.scope)
     return wsgi._target(request.environ)

@@ -121,7 +121,7 @@ class _Request:
         self.pool = pool
         self.connection: _Connection | None = None
         self.task: asyncio.Task[None] | None = None
-        """Its dial, or the question whether its node is alive."""
+        """The task that dials the request's node, or checks whether that node is alive."""
         self.until = bundle.until
         self.look_at = min(bundle.until, time.monotonic() + SILENCE_SECONDS)
         self.vigil: Vigil | None = None

@@ -41,7 +41,7 @@ public final class LeaseLostException extends TenureException {
     return currentToken == null ? OptionalLong.empty() : OptionalLong.of(currentToken);
   }
 
-  /** The same, with the stack of the calling thread. */
+  /** Returns a copy of this exception, with the stack of the calling thread. */
   LeaseLostException copy() {
     return new LeaseLostException(reason, currentToken());
   }

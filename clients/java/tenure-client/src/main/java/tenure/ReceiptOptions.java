@@ -14,7 +14,10 @@ import tenure.internal.sql.Transaction;
  * as in {@link Lease#transaction}. Options are immutable: each method returns a changed copy.
  */
 public final class ReceiptOptions {
-  /** It has a control character, so no program's step has this name. */
+  /**
+   * The step name of an HTTP request's receipt. The name has a control character, so no program's
+   * step can equal it.
+   */
   static final String REQUEST_STEP = "\u001frequest";
 
   private static final ReceiptOptions DEFAULTS =

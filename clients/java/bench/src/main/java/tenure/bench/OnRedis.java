@@ -12,7 +12,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.IntSupplier;
 import tools.jackson.databind.json.JsonMapper;
 
-/** The same job as two Lua scripts, on one shared connection of Lettuce. */
+/** The benchmark's deduplication on Redis: two Lua scripts, on one shared connection of Lettuce. */
 final class OnRedis implements AutoCloseable {
   private static final String ACQUIRE =
       """

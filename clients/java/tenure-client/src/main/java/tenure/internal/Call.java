@@ -112,7 +112,7 @@ public class Call {
     return kind != Kind.ALONE && kind != Kind.READ && weight <= SHARED_BYTES;
   }
 
-  /** Its name in a batch. */
+  /** The command's name in a batch. */
   final String command() {
     return path.substring("/v1/".length());
   }

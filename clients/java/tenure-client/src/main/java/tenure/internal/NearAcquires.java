@@ -24,7 +24,10 @@ final class NearAcquires {
   final Semaphore room = new Semaphore(MAX_UNBATCHED);
   final Lane unbatched;
 
-  /** The same for retries, and after a failed search: their route can lead to that node too. */
+  /**
+   * Limits the unbatched acquires that are retries or follow a failed search for the region's node.
+   * Their route can lead to that node too.
+   */
   final Semaphore routedRoom = new Semaphore(MAX_UNBATCHED);
 
   final Lane routed;

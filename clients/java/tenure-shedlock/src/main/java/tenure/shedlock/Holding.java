@@ -53,7 +53,10 @@ final class Holding {
     leaseUntilMs = new AtomicLong(acquired.leaseUntilMs());
   }
 
-  /** Its thread exists only while a lock is longer than a lease, or an unlock is retried. */
+  /**
+   * Creates the renewal executor, whose thread exists only while a lock is longer than a lease, or
+   * an unlock is retried.
+   */
   private static ScheduledThreadPoolExecutor renewals() {
     var executor =
         new ScheduledThreadPoolExecutor(

@@ -216,7 +216,10 @@ final class Uncommitted implements TransactionSynchronization {
     }
   }
 
-  /** It uses no future of the client, whose executor the application may have filled. */
+  /**
+   * Stores the result without using a future of the client, whose executor the application may have
+   * filled.
+   */
   private void record(boolean canThrow) {
     isRecorded = true;
     Encoded value = result.join();

@@ -21,7 +21,7 @@ public final class ManagedDataSource extends DelegatingDataSource {
     this.manager = manager;
   }
 
-  /** Its return type lets a caller load without spring-jdbc. */
+  /** Wraps the manager's data source. The return type lets a caller load without spring-jdbc. */
   public static DataSource forManager(PlatformTransactionManager manager) {
     return new ManagedDataSource(manager);
   }

@@ -304,7 +304,8 @@ public final class TransactionGuard implements TransactionSynchronization {
   }
 
   /**
-   * Its read-only methods change nothing, and are called too often to scan the session for each.
+   * A Spring Data repository's read-only methods change nothing, and are called too often to scan
+   * the session for each.
    */
   private static boolean isRepository(Object bean) {
     return Libraries.HAS_REPOSITORIES && bean instanceof Repository;

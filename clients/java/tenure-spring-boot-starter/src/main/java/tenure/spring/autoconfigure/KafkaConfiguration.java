@@ -17,7 +17,10 @@ final class KafkaConfiguration {
     return new KafkaRedelivery(properties.kafka().pause());
   }
 
-  /** It runs between the making of the containers and their start, whichever factory made them. */
+  /**
+   * Installs redelivery after the listener containers are created and before they start, whichever
+   * factory made them.
+   */
   @Bean
   SmartLifecycle kafkaRedeliveryInstaller(
       KafkaRedelivery redelivery, ObjectProvider<KafkaListenerEndpointRegistry> registries) {

@@ -62,7 +62,10 @@ record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery
     return others.handleBatchAndReturnRemaining(thrown, records, consumer, container, listener);
   }
 
-  /** It throws, because the container commits the offsets when a handler returns. */
+  /**
+   * Rewinds and pauses if redelivery is due. This method then throws, because the container commits
+   * the offsets when a handler returns.
+   */
   private void redeliverIfDue(
       Exception thrown,
       Iterable<? extends ConsumerRecord<?, ?>> records,
