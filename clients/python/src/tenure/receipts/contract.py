@@ -36,7 +36,7 @@ class _Undo(Exception):
 
 
 class _Direct(Transaction):
-    """A transaction whose body uses the adapter, and so is a coroutine with every kind of adapter."""
+    """A transaction whose body uses the adapter, and so is a coroutine with any adapter."""
 
     async def run_body(self, database: Database, tx: Any) -> Payload:
         await self.body(tx)
