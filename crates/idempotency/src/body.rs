@@ -10,7 +10,7 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 
 use crate::problem::Problem;
-use crate::tail::{Source, Tail, Watch};
+use crate::tail::{Source, Tail, TailReceiver};
 
 /// The body of a response. It consists of bytes that were already read, and of the rest of the
 /// handler's own body, if there is one. The rest is passed on frame by frame.
@@ -37,7 +37,7 @@ impl<B> ReplyBody<B> {
     }
 
     /// `None` if the handler's body has already ended.
-    pub(crate) fn watch(&mut self) -> Option<Watch<B>>
+    pub(crate) fn watch(&mut self) -> Option<TailReceiver<B>>
     where
         B: Send + 'static,
     {

@@ -61,7 +61,7 @@ impl<B: Body<Data = Bytes>> Source<B> {
 /// The caller's end of a body that is passed on frame by frame.
 pub(crate) struct Tail<B> {
     source: Option<Source<B>>,
-    /// Gives the source back to its [`Watch`], at its end or when the caller leaves.
+    /// Gives the source back to its [`TailReceiver`], at its end or when the caller leaves.
     hand_back: Option<AssertUnwindSafe<HandBack<B>>>,
     /// Closed when the lease has ended. The last frame waits for that, so that a retry finds the
     /// record complete.
@@ -81,7 +81,7 @@ impl<B> Tail<B> {
     }
 
     /// `None` if the body has already ended.
-    pub(crate) fn watch(&mut self) -> Option<Watch<B>>
+    pub(crate) fn watch(&mut self) -> Option<TailReceiver<B>>
     where
         B: Send + 'static,
     {
@@ -89,7 +89,7 @@ impl<B> Tail<B> {
         let ((hand_back, source), (_recorded, recorded)) = (oneshot::channel(), oneshot::channel());
         self.hand_back = Some(AssertUnwindSafe(Box::new(|source| drop(hand_back.send(source)))));
         self.recorded = Some(AssertUnwindSafe(recorded));
-        Some(Watch { source, _recorded })
+        Some(TailReceiver { source, _recorded })
     }
 
     fn hand_back(&mut self) {
@@ -138,12 +138,12 @@ impl<B> Drop for Tail<B> {
 }
 
 /// The lease holder's end of a [`Tail`]. Its drop lets the last frame go.
-pub(crate) struct Watch<B> {
+pub(crate) struct TailReceiver<B> {
     source: oneshot::Receiver<Source<B>>,
     _recorded: oneshot::Sender<()>,
 }
 
-impl<B: Body<Data = Bytes>> Watch<B> {
+impl<B: Body<Data = Bytes>> TailReceiver<B> {
     /// Waits for the end of the body. If its caller has left, the rest is discarded, for at most
     /// `limit`. The error is why the lease ends without a result.
     pub(crate) async fn until_whole(&mut self, limit: Duration) -> Result<(), Cause> {
