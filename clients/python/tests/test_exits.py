@@ -113,17 +113,20 @@ def test_the_manuals_worker_releases_its_lock_at_sigterm(node: Cluster, call: st
     blocks = re.findall(r"```python\n(.*?)```", manual, re.S)
     examples = "".join(block for block in blocks if "SIGTERM" in block)
     client = "import tenure\nclient = tenure.Client('localhost:7601')\n"
-    pause = "await asyncio.sleep(1)" if "async" in call else "import time; time.sleep(1)"
+    pause = "await asyncio.to_thread(sys.stdin.read)" if "async" in call else "sys.stdin.read()"
     work = f"def schedule_due_jobs(token): print('leading', flush=True); {pause}; print('done')\n"
     program = client + ("async " if "async" in call else "") + work + examples + call
     command = [sys.executable, "-c", program.replace("localhost:7601", node.endpoints[0])]
-    with subprocess.Popen(command, env=environment(), stdout=subprocess.PIPE) as leader:
+    with subprocess.Popen(
+        command, env=environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as leader:
         try:
             assert leader.stdout is not None
             assert leader.stdout.readline() == b"leading\n"
             leader.send_signal(signal.SIGTERM)
+            # The job ends when its input is closed.
+            assert leader.communicate(timeout=PATIENCE)[0].endswith(b"done\n")
             assert leader.wait(PATIENCE) == 0
-            assert leader.stdout.read().endswith(b"done\n")
         finally:
             leader.kill()
     with node.client() as observer:
