@@ -73,7 +73,7 @@ impl ClientBuilder {
     }
 
     /// The display name of the holder, such as a host, pod or worker. At most 128 characters. The
-    /// default is empty, or `host:pid` for a lock.
+    /// default is empty, or `host:pid` for [`Client::lock`].
     pub fn holder(mut self, holder: impl Into<Box<str>>) -> Self {
         self.holder = Holder::new(holder);
         self

@@ -23,8 +23,8 @@ pub enum Event {
     Replayed,
     /// A caller took over from a holder whose lease had expired or was abandoned.
     TookOver,
-    /// A holder lost its lease, and stored no result. This is reported when the holder ends the
-    /// lease or drops its guard, not at the moment of the loss.
+    /// A holder lost its lease, and is not known to have stored a result. This is reported when the
+    /// holder ends the lease or drops its guard, not at the moment of the loss.
     Lost,
     /// A call that was allowed to wait for another holder spent this time on its acquire. This is
     /// also reported if there was no other holder, or if the acquire failed.

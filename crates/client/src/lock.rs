@@ -32,7 +32,7 @@ pub struct Lock(LeaseRequest);
 #[non_exhaustive]
 pub enum LockError<E> {
     /// Not run: the lock was not acquired. This is [`LeaseError::InProgress`] if the lock was still
-    /// held after the timeout, and [`LeaseError::Call`] in an outage.
+    /// held after the timeout.
     #[error("the lock was not acquired")]
     Lease(#[from] LeaseError),
     /// Not run: the key has a stored result, so it cannot be a lock.

@@ -224,9 +224,9 @@ impl Lease {
     ///
     /// After [`CompleteError::Call`], retries continue in the background, with or without this
     /// guard, for as long as [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) says.
-    /// [`Client::close`] waits for them. Heartbeats continue meanwhile and, if the retries time
-    /// out, until this guard is dropped. This method may also be called again, with the same
-    /// payload or another one. The first payload that commits is stored.
+    /// [`Client::close`] waits for them. Unless the lease is lost, heartbeats continue meanwhile
+    /// and, if the retries time out, until this guard is dropped. This method may also be called
+    /// again, with the same payload or another one. The first payload that commits is stored.
     ///
     /// # Errors
     /// [`CompleteError`].

@@ -103,8 +103,7 @@ impl LeaseHandle {
     /// Whether an earlier attempt may have run the action. If true, check for its side effect
     /// before you repeat it. This is true after a takeover ([`LeaseHandle::took_over`]) or
     /// `Client::adopt`, and when the same attempt ID resumed its lease after a crash or a lost
-    /// response. It is false if the earlier attempt's record was released or has outlived its TTL,
-    /// by default 24 h from its acquire, even for a lock.
+    /// response. It is false if the earlier attempt's record was released or has expired.
     #[must_use]
     pub fn may_have_run(&self) -> bool {
         self.held.grant.may_have_run()

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tenure_state_machine::{Fingerprint, Invalid};
 
 /// A problem with a receipt (the row that records a committed transaction). Under a lease, it
-/// prevents the action's result from being stored until a retry of the transaction succeeds.
+/// prevents the action's result from being stored, unless a retry of the transaction succeeds.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Blocked {

@@ -20,7 +20,8 @@ const POLL: Duration = Duration::from_millis(100);
 pub struct CurrentHolder {
     /// The holder's fencing token.
     pub token: Token,
-    /// The holder's display name. A lock's default is its client's holder, or else `host:pid`.
+    /// The holder's display name. The default of [`Client::lock`] is its client's holder, or else
+    /// `host:pid`.
     pub holder: Holder,
 }
 

@@ -67,7 +67,8 @@ pub enum OnceError<T, E> {
     /// The action ran, but its result is not known to be recorded, so the action may run again.
     /// Unless `source` says that the lease was lost, retries continue in the background until
     /// [`record_for`](crate::ClientBuilder::record_for) has passed, even if this error is dropped.
-    /// If they time out, heartbeats continue until you drop `lease`: see [`Lease::complete`].
+    /// If they time out, heartbeats continue until `lease` is lost or dropped: see
+    /// [`Lease::complete`].
     #[error("run, not recorded")]
     NotRecorded {
         /// The value that the action returned.

@@ -122,8 +122,9 @@ impl Client {
 
 impl<P> Once<P> {
     /// How long the lease lasts without a heartbeat: 30 s by default. Outside a manual scope,
-    /// another caller can take over within this time after a holder has crashed. The lease does not
-    /// limit how long the action may take. See [`LeaseRequest::lease`].
+    /// another caller can take over within this time after a holder has crashed, unless the cluster
+    /// has an outage. The lease does not limit how long the action may take. See
+    /// [`LeaseRequest::lease`].
     pub fn lease(mut self, lease: Duration) -> Self {
         self.request = self.request.lease(lease);
         self
