@@ -218,10 +218,10 @@ class AlreadyComplete(TenureError):
 
 class Unsure(Exception):
     """Raise this exception from an action that failed but may have had its side effect, for example
-    after a timeout. In an HTTP handler, call ``current_lease().keep()`` instead, because the
-    framework may catch the exception first.
+    after a timeout. In a deduplicated HTTP handler, call ``current_lease().keep()`` instead,
+    because the framework may catch the exception first.
 
-    The client then lets the lease expire, and the next holder within the TTL sees ``may_have_run``,
+    The client then lets the lease expire, and a caller that takes it over sees ``may_have_run``,
     so it can check before it repeats the side effect. After an ordinary exception, the client may
     instead delete the record (see ``on_error``), so that the next caller runs the action as if it
     were the first::

@@ -103,10 +103,10 @@ class Held:
     def keep(self) -> None:
         """Makes the lease expire by itself if the action or ``with`` block ends without a result,
         instead of being released or abandoned at once. Other callers are blocked until it expires
-        (in a manual scope, until an operator resolves it), and the next holder within the TTL sees
-        ``may_have_run``. Call this method if work may continue in the background. If the action
-        returns a result, that is still stored. On a middleware's ``fallback``, there is no lease to
-        keep."""
+        (in a manual scope, until an operator resolves it), and a caller that takes the lease over
+        sees ``may_have_run``. Call this method if work may continue in the background. If the
+        action returns a result, that is still stored. On a middleware's ``fallback``, there is no
+        lease to keep."""
         self._holding.keep()
 
     def response_failed(self) -> None:

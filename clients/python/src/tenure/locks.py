@@ -67,8 +67,7 @@ class HeldLock:
         :attr:`may_have_run`."""
         self.may_have_run = lease.may_have_run
         """Whether the previous holder may have left its work unfinished, because it did not release
-        the lock. False once that holder's record has outlived its TTL, 24 hours from its
-        acquire."""
+        the lock. False once that holder's record has expired."""
 
     def check(self) -> None:
         """Raises :class:`LeaseLost` if the lock is lost, may have expired, or was released. It

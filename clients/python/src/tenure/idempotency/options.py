@@ -111,7 +111,7 @@ class Options:
     limit."""
     disconnect_timeout: Duration | None = None
     """For how many seconds a client's disconnect is hidden from an ASGI application, so that the
-    handler can finish. By default it is hidden until the response is complete or exceeds
+    handler can finish. By default it is hidden until the response is sent or exceeds
     ``response_limit``. The option applies only to the ASGI middleware, and cannot be combined with
     ``receipt``."""
     fallback: bool | Fallback | Mapping[str, Any] = False
@@ -139,7 +139,7 @@ class Options:
     """Whether the response may be sent before the cluster has stored it, which saves the latency of
     one commit. Without a receipt, a crash can then repeat a request whose client saw success. The
     option has no effect under the manual takeover policy, or in a worker process that skips
-    Python's exit hooks, such as Celery's."""
+    Python's exit hooks."""
     allow_anonymous: bool = False
     """Whether a request without a principal (an authenticated user) goes to the application without
     deduplication, even if it has a key. By default it gets 403, or 400 if it has no key."""

@@ -120,7 +120,7 @@ def schema(dialect: str, *, schema: str | None = None) -> list[str]:
     """Returns the SQL statements that create the table ``tenure_receipts``, for you to run in a
     migration. ``dialect`` is "postgresql", "mysql", "mariadb" or "sqlite". ``schema`` is an
     existing schema (in MySQL, a database) in which to create the table. None uses the connection's
-    default."""
+    default. With SQLite, passing a ``schema`` raises :class:`InvalidArgument`."""
     found = dialect_of(dialect)
     return found.create(found.table(schema))
 
