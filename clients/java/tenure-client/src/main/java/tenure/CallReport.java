@@ -58,7 +58,8 @@ public final class CallReport {
 
   /**
    * Returns whether the call took over an earlier holder's expired or abandoned lease, and then
-   * started its action. False if only a retried request got the response to that takeover.
+   * started its action. False if the response to that takeover was lost, and a retry resumed the
+   * lease.
    */
   public boolean tookOver() {
     return tookOver;

@@ -60,9 +60,9 @@ public final class HeldLock {
 
   /**
    * Returns whether the previous holder did not release the lock, as after a crash, so its work may
-   * be unfinished. A block that throws normally does release the lock. The value can also be true
-   * after a retried acquire request. It is false once that holder's record has expired, normally 24
-   * hours after it acquired the lock.
+   * be unfinished. By default, an ordinary exception from the block releases the lock. The value
+   * can also be true after a retried acquire request. It is false once that holder's record has
+   * expired, normally 24 hours after it acquired the lock.
    */
   public boolean mayHaveRun() {
     return lease.mayHaveRun();
@@ -70,8 +70,8 @@ public final class HeldLock {
 
   /**
    * Returns whether this process must assume that it no longer holds the lock, for example because
-   * renewals have failed. The value becomes true before another caller can acquire the expired
-   * lock. No request is sent.
+   * renewals have failed. While the block runs, the value becomes true before another caller can
+   * acquire the expired lock. Releasing the lock does not make the value true. No request is sent.
    */
   public boolean isLost() {
     return lease.isLost();

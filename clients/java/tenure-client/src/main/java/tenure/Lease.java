@@ -115,8 +115,8 @@ public final class Lease implements Leased, AutoCloseable {
    *
    * <p>The value is true after a takeover from a holder that did not finish, if this attempt ID
    * held the lease before, and in a fallback without the cluster. It is false if the earlier
-   * attempt left no record: it was released, as by default after an exception, has outlived its
-   * TTL, or ran as a fallback.
+   * attempt left no record: it was released, as by default after an ordinary exception, has
+   * outlived its TTL, or ran as a fallback.
    */
   public boolean mayHaveRun() {
     return isFallback() || holding.grant.mayHaveRun();

@@ -125,8 +125,9 @@ public final class ReceiptOptions {
    * default they work until the connection is closed, so a late statement after a rollback could
    * commit.
    *
-   * <p>A guarded connection is a proxy: use {@link Connection#unwrap} instead of a cast. The option
-   * applies only to a transaction that the client itself begins on a {@code DataSource}.
+   * <p>A guarded connection is a proxy: use {@link Connection#unwrap} instead of a cast. The
+   * connection that {@code unwrap} returns is not guarded. The option applies only to a transaction
+   * that the client itself begins on a {@code DataSource}.
    */
   public ReceiptOptions guardConnection(boolean guards) {
     return new ReceiptOptions(step, wait, schema, isolation, equivalents, guards);

@@ -259,9 +259,8 @@ public final class TenureBuilder {
 
   /**
    * Adds a metrics listener that receives an {@link Event} whenever a key is completed or replayed,
-   * a lease is taken over or lost, or a call with {@link Options#waitUpTo} gets its response.
-   * Low-level commands, such as {@code acquire} and {@code await}, send no events. The listener
-   * runs on the client's threads, and must not block.
+   * a lease is taken over or lost, or a wait ends. Low-level commands, such as {@code acquire} and
+   * {@code await}, send no events. The listener runs on the client's threads, and must not block.
    */
   public TenureBuilder listener(Consumer<Event> listener) {
     listeners.add(requireNonNull(listener, "listener"));
