@@ -82,9 +82,9 @@ type Config struct {
 	Logger *slog.Logger
 
 	// StrictResults makes [Once], [OnceMany] and [OnceTogether] report [ErrUnencodable] if a result
-	// encodes but does not decode to the same value. The record is still completed, and duplicates
-	// get [ErrNotKept]. By default the call succeeds, with a warning and an [EventUnreplayable] if
-	// duplicates cannot get the result.
+	// encodes but does not decode to the same value. The client still tries to complete the record,
+	// so that duplicates get [ErrNotKept]. By default the call succeeds, with a warning and an
+	// [EventUnreplayable] if duplicates cannot get the result.
 	//
 	// Values in an interface, such as those of a map[string]any, are not compared. With a codec
 	// other than [JSON], the only check is that decoding succeeds.

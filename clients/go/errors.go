@@ -43,8 +43,8 @@ var (
 	ErrClosed = errors.New("tenure: the client is closed")
 	// ErrUnencodable means that the action ran, but the codec cannot encode its result or, with
 	// [Config.StrictResults], cannot read it back. [OnceTogether] also reports it for a wrong
-	// number of results. The client then completes the record with a marker instead, so that
-	// duplicates get [ErrNotKept].
+	// number of results. The client then tries to complete the record with a marker instead. If the
+	// marker is stored, duplicates get [ErrNotKept].
 	ErrUnencodable = errors.New("it cannot be serialized")
 	// ErrNotKept means that the action ran in an earlier call, but its result was not stored, for
 	// example because it was too large or could not be encoded.
@@ -248,7 +248,7 @@ func (e *UnknownError) Unwrap() error { return e.Err }
 // [Once] returns the action's value together with this error. What happens next depends on Err:
 //
 //   - [ErrLeaseLost]: the client does not retry. Another holder may run the action again.
-//   - [ErrUnencodable]: the client stores a marker instead, so that duplicates get [ErrNotKept].
+//   - [ErrUnencodable]: the client tries to store a marker, so that duplicates get [ErrNotKept].
 //   - [ErrTooLarge]: duplicates get [ErrNotKept], unless Lease.Complete stores a smaller result
 //     before the lease is closed. [Once] closes it after one more lease duration, or when the
 //     client is closed.

@@ -101,7 +101,7 @@ func WithCodec(codec Codec) Option { return func(o *options) { o.codec = codec }
 
 // WithStrictResults turns on [Config.StrictResults] for one call of [Once], [OnceMany] or
 // [OnceTogether]: a result that does not decode to the same value is then an [ErrUnencodable]. The
-// record is still completed, and duplicates get [ErrNotKept].
+// client still tries to complete the record, so that duplicates get [ErrNotKept].
 func WithStrictResults() Option { return func(o *options) { o.isStrict = true } }
 
 // WithReturnEarly lets [Once] return before its result is stored, which saves one round trip. A

@@ -104,10 +104,9 @@ type Options struct {
 	// handler. By default the handler sees the deadline, except behind an [http.TimeoutHandler],
 	// and a handler that gives up can run again on a retry.
 	IgnoreDeadline bool
-	// DisconnectTimeout is how long a handler may run after its client has disconnected, or outer
-	// middleware has timed out. The handler's context is then cancelled, and its response is stored
-	// only if it is a complete 2xx: a 204, or one whose body has reached its Content-Length. By
-	// default there is no limit.
+	// DisconnectTimeout is how long a handler may run after its client has disconnected. The
+	// handler's context is then cancelled, and its response is stored only if it is a complete 2xx:
+	// a 204, or one whose body has reached its Content-Length. By default there is no limit.
 	DisconnectTimeout time.Duration
 
 	// ReturnEarly allows sending a response before the cluster has stored it, which saves one round

@@ -23,9 +23,9 @@ func Principal(of func(*echo.Context) string) func(*http.Request) string {
 // your authentication middleware has stored with c.Set(key, id).
 //
 // The ID may be a string, an integer, a [16]byte UUID, or a whole float64 as in JWT claims. If it
-// is missing or has its type's zero value, such as 0, the request is refused, unless you set
-// [idempotency.Options.AllowAnonymous]. Any other value panics, so that the handler does not run
-// unprotected.
+// is missing or has its type's zero value, such as 0, a request that the middleware covers is
+// refused, unless you set [idempotency.Options.AllowAnonymous]. Any other value panics, so that the
+// handler does not run unprotected.
 func PrincipalFromKey(key string) func(*http.Request) string {
 	return Principal(func(c *echo.Context) string { return userid.Principal(key, c.Get(key)) })
 }

@@ -29,9 +29,9 @@ func Principal(of func(*gin.Context) string) func(*http.Request) string {
 // your authentication middleware has stored with c.Set(key, id).
 //
 // The ID may be a string, an integer, a [16]byte UUID, or a whole float64 as in JWT claims. If it
-// is missing or has its type's zero value, such as 0, the request is refused, unless you set
-// [idempotency.Options.AllowAnonymous]. Any other value panics, so that the handler does not run
-// unprotected.
+// is missing or has its type's zero value, such as 0, a request that the middleware covers is
+// refused, unless you set [idempotency.Options.AllowAnonymous]. Any other value panics, so that the
+// handler does not run unprotected.
 func PrincipalFromKey(key string) func(*http.Request) string {
 	return Principal(func(c *gin.Context) string {
 		id, _ := c.Get(key)
@@ -45,7 +45,8 @@ func PrincipalFromKey(key string) func(*http.Request) string {
 //
 // If a handler adds to [gin.Context.Errors] and writes no body, or aborts without a status, nothing
 // is stored: outer middleware may still render the error. A complete 2xx, such as a 204, is stored
-// despite an error.
+// despite an error, subject to the usual limits, such as [idempotency.Options.ResponseLimit] and
+// [idempotency.Options.Store].
 func Middleware(once *idempotency.Middleware) gin.HandlerFunc {
 	return func(c *gin.Context) {
 		request, outer := c.Request, c.Writer

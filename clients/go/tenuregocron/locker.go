@@ -94,8 +94,9 @@ type Locker struct {
 }
 
 // NewLocker returns a locker under which two runs of a job never overlap, and start at least gap
-// apart, unless the instance of the first run has died or lost its lease. An interrupted or failed
-// run (see [Locker.Task]) blocks the next run for at most a day, even if gap is longer.
+// apart, unless the instance of the first run has died or lost its lease. With automatic takeover,
+// an interrupted or failed run (see [Locker.Task]) blocks the next run for at most a day, even if
+// gap is longer.
 //
 // Instances reach the same tick at slightly different times, and a short job can finish before the
 // last instance tries to run it. So make gap longer than the clock skew between instances, and
@@ -129,8 +130,8 @@ func NewLocker(client *tenure.Client, scope string, gap time.Duration, opts ...O
 
 // Lock acquires the lease for one run of a job. gocron calls it before each run. If another
 // instance is running the job or has just run it, the error matches [ErrTaken]. With [WithPeriod],
-// Lock instead waits for a run of an earlier period, and fails with [ErrSkipped] if the current
-// period ends first.
+// the instance that claims the tick instead waits for a run of an earlier period, and fails with
+// [ErrSkipped] if the current period ends first.
 //
 // After a slow call or an outage, the previous run's record can outlast its gap. Lock then waits
 // for that record to expire, for up to one gap or the rest of the period, so that the run is not

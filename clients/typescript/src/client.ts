@@ -299,7 +299,7 @@ export class Client implements AsyncDisposable {
   /**
    * Ends the lease that `token` holds by deleting its record, without a result. The next caller can
    * acquire the key immediately. Throws {@link LeaseLost} if the record is gone, complete or taken
-   * over.
+   * over. After a lost response, the call may resolve or throw `OutcomeUnknown` instead.
    */
   async release(
     scope: string,
@@ -314,7 +314,8 @@ export class Client implements AsyncDisposable {
   /**
    * Ends a lease immediately but keeps its record, so that the next holder sees `mayHaveRun`. It
    * needs cluster version 5 (the cluster-wide feature level). Throws {@link LeaseLost} if the
-   * record is gone, complete or taken over.
+   * record is gone, complete or taken over. After a lost response, the call may resolve or throw
+   * `OutcomeUnknown` instead.
    */
   async abandon(
     scope: string,

@@ -144,8 +144,8 @@ export class Lease implements AsyncDisposable {
    *
    * This is true after a takeover from another holder, when the same attempt ID resumed its lease
    * after a crash or a lost response, and in a request that runs without the cluster under the
-   * middleware's option `fallback`. It is false if the earlier attempt left no record: it ran
-   * without the cluster, or its record was released or has outlived its TTL.
+   * middleware's option `fallback`. It does not detect an earlier attempt that left no record: one
+   * that ran without the cluster, or whose record was released or has outlived its TTL.
    */
   get mayHaveRun(): boolean {
     return this.tookOver !== null || this.acquired.resumed;

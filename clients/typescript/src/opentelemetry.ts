@@ -66,7 +66,8 @@ export interface InstrumentOptions {
 
 /**
  * Turns on OpenTelemetry spans and metrics for a client's `once` and `lock` calls, and for the
- * requests of every middleware that uses the client.
+ * requests of every middleware that uses the client. Requests that the middleware passes straight
+ * to the handler, such as a GET by default, are not instrumented.
  */
 export function instrument(client: Client, options: InstrumentOptions = {}): void {
   client.cluster.telemetry = new Instruments(options, (message) => {

@@ -50,8 +50,8 @@ interface Admission {
 }
 
 /**
- * A request that holds its record. Its handler may run after `begin`. One of `conclude`, `fail`,
- * `breakOff`, `lost` and `giveUp` must follow.
+ * An admitted request. Its handler may run after `begin`. One of `conclude`, `fail`, `breakOff`,
+ * `lost` and `giveUp` must follow.
  */
 export class Running {
   readonly lease: Lease;
