@@ -463,6 +463,27 @@ async fn ten_thousand_waiters_on_one_key_block_no_other_key() {
     }
 }
 
+/// On one thread, the whole burst queues for the follower's first connection, which it then fills.
+#[tokio::test]
+async fn ten_thousand_waiters_on_one_key_all_get_through_one_follower() {
+    // The burst delays the nodes' timers, and an election would end the forwarded waits.
+    let options = Options::default().with(|config| {
+        config.election_min = ms(2000);
+        config.election_max = ms(4000);
+    });
+    let cluster = Cluster::start_with(options).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.followers().await[0];
+    let callers = join_all((0..4).map(|_| cluster.caller(follower))).await;
+    hold(&callers[0], "k").await;
+    for caller in callers.into_iter().map(Arc::new) {
+        for _ in 0..2500 {
+            wait_for(&caller, acquire("k"), 60_000);
+        }
+    }
+    cluster.waiters(leader, 10_000).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_survives_changes_of_the_leader() {
     let (mut cluster, leader, caller) = three().await;

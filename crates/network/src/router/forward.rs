@@ -19,7 +19,7 @@ use tenure_api::{Cause, NodeAddress};
 use tenure_transport::{Connection, DialTimeouts, Dialler, Envelope, Sender};
 use tokio::time::{Instant, timeout_at};
 
-use self::line::Line;
+use self::line::{Line, Turn};
 use crate::raft::identity::{self, Identity};
 use crate::request::admitted::Admitted;
 use crate::request::budget::overloaded;
@@ -148,13 +148,8 @@ impl Forwarder {
         details: &Mutex<Vec<Detail>>,
     ) -> Result<Reply, Undecided> {
         let lane = self.lane(weight::request(&ask));
-        let Ok(Some(link)) = timeout_at(deadline, self.link(lane, leader)).await else {
-            self.note(leader, Cause::Unreachable);
-            return Err(Undecided::NotProposed);
-        };
-        let Link { connection, line } = &*link;
-        let turn = line.enter(connection, origin.authority.credential(), commands(&ask), deadline);
-        let turn = timeout_at(deadline, turn).await.map_err(|_| congested(connection))?;
+        let (link, turn) = self.take_turn(lane, leader, &ask, origin, deadline).await?;
+        let connection = &link.connection;
         let budget = deadline.saturating_duration_since(Instant::now());
         let sender = match origin.authority {
             Authority::Full | Authority::Open => Sender::Forwarded,
@@ -196,6 +191,32 @@ impl Forwarder {
             }
             Err(error) if error.is_sent() => Err(Undecided::Unknown),
             Err(_) => Err(Undecided::NotProposed),
+        }
+    }
+
+    /// Waits until `ask` may be written to one of the lane's connections.
+    async fn take_turn(
+        &self,
+        lane: &Lane,
+        leader: &NodeAddress,
+        ask: &Ask,
+        origin: &Origin,
+        deadline: Instant,
+    ) -> Result<(Arc<Link>, Turn), Undecided> {
+        let credential = origin.authority.credential();
+        loop {
+            let Ok(Some(link)) = timeout_at(deadline, self.link(lane, leader)).await else {
+                self.note(leader, Cause::Unreachable);
+                return Err(Undecided::NotProposed);
+            };
+            let Link { connection, line } = &*link;
+            let turn = line.enter(connection, credential, commands(ask), deadline);
+            let turn = timeout_at(deadline, turn).await.map_err(|_| congested(connection))?;
+            // The requests ahead may have filled the connection, and long waits would keep it full.
+            let is_still_best = || lane.current(leader).is_some_and(|it| Arc::ptr_eq(&it, &link));
+            if !connection.is_full() || is_still_best() {
+                return Ok((link, turn));
+            }
         }
     }
 
