@@ -100,19 +100,8 @@ class LockTest {
   @Test
   void closeCancelsWaitersAndLetsABlockReleaseItsLock(TestCluster cluster, Tenure other) {
     Tenure tenure = cluster.client();
-    CompletableFuture<Void> entered = new CompletableFuture<>();
     CompletableFuture<Void> work = new CompletableFuture<>();
-    var holder =
-        tenure
-            .async()
-            .lock(
-                NAME,
-                LockOptions.defaults(),
-                lock -> {
-                  entered.complete(null);
-                  return work;
-                });
-    entered.join();
+    var holder = holdUntil(tenure, work);
     var waiter = tenure.async().lock(NAME, LockOptions.defaults(), lock -> completedFuture("ran"));
     var unused = waiter.whenComplete((value, error) -> work.complete(null));
 
@@ -131,19 +120,8 @@ class LockTest {
   void theActionOfABatchCanUseAClientThatIsClosing(boolean isAsync, TestCluster cluster)
       throws InterruptedException {
     Tenure tenure = cluster.clientBuilder().closeTimeout(Duration.ofHours(1)).build();
-    CompletableFuture<Void> entered = new CompletableFuture<>();
     CompletableFuture<Void> work = new CompletableFuture<>();
-    var holder =
-        tenure
-            .async()
-            .lock(
-                NAME,
-                LockOptions.defaults(),
-                lock -> {
-                  entered.complete(null);
-                  return work;
-                });
-    entered.join();
+    var holder = holdUntil(tenure, work);
     var waiter = tenure.async().lock(NAME, LockOptions.defaults(), lock -> work);
     Thread closer = new Thread(tenure::close);
     Action.ForAll<String, List<Void>> action =
@@ -171,5 +149,22 @@ class LockTest {
     holder.join();
     closer.join();
     assertThat(outcomes.committable()).isEqualTo(2);
+  }
+
+  /** Returns once the lock is held. Its block ends with {@code work}. */
+  private static CompletableFuture<Void> holdUntil(Tenure tenure, CompletableFuture<Void> work) {
+    CompletableFuture<Void> entered = new CompletableFuture<>();
+    var holder =
+        tenure
+            .async()
+            .lock(
+                NAME,
+                LockOptions.defaults(),
+                lock -> {
+                  entered.complete(null);
+                  return work;
+                });
+    entered.join();
+    return holder;
   }
 }
