@@ -1,6 +1,11 @@
 //! A run of `--gray`: one member of three has one gray fault, and `tenure_checkers::service` judges
 //! the service while it lasts. Nodes and clients have their default settings.
 //!
+//! The fault lasts 32 seconds, which is longer than a default lease. Three clients hold leases, and
+//! together make 50 calls per second. The grace period is 5 seconds (15 with `wan`), and detection may
+//! take 10. CI doubles the time limits, because packet loss or a split vote can exceed them. The member
+//! must recover within a minute after the fault.
+//!
 //! Machines and invariants are those of all runs. Hosts and links are not turmoil's, which can neither
 //! starve a host nor limit a bandwidth.
 

@@ -1,7 +1,8 @@
 //! **No collapse.** Above capacity, goodput is at least 70 % of that of a closed loop under the same
 //! faults, whether the load or the faults came first. Another tenant keeps its share at every node.
 //!
-//! The closed loop is a run of its own, in which the faults come first.
+//! Slow disks or links limit the capacity, and a tenant offers twice that. The closed loop is a run of
+//! its own, in which the faults come first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

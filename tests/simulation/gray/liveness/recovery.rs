@@ -1,6 +1,8 @@
 //! **Recovery.** Once the same majority of the voters has worked and been connected for [`bound`], plus
 //! the time for the bytes that its members lack, every call of a light user has succeeded. That holds
 //! whatever has happened before, and whatever happens to the other voters meanwhile.
+//!
+//! A run has two to five faults on three or five voters, and checks the bound every 50 ms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
