@@ -252,8 +252,8 @@ impl<P> Once<P> {
     /// [`Once::run`](crate::Once::run).
     ///
     /// # Errors
-    /// [`OnceError`], which says whether the action ran here. [`Client::guard`] makes its lease a
-    /// blocking one.
+    /// [`OnceError`]. The action may have run even though the call failed. [`Client::guard`] wraps
+    /// the error's lease for blocking use.
     pub fn run<T, E>(
         self,
         action: impl FnOnce(LeaseHandle) -> Result<T, E>,

@@ -72,8 +72,8 @@
 //!   token: it changes with the holder.
 //! - Commit the result with the effect, in one database transaction: see [`receipts`].
 //! - Look first, if the action may have run before. If requests under one key can differ, compare
-//!   what you find with yours: a takeover brings its own fingerprint. This covers a holder that
-//!   died, but not one that is only paused:
+//!   what you find with yours: fingerprints are not compared on a takeover. This covers a holder
+//!   that died, but not one that is only paused:
 //!
 //! ```no_run
 //! use tenure_client::{Client, OnError};
@@ -97,16 +97,17 @@
 //! # }
 //! ```
 //!
-//! An error can also mean *perhaps*, like the timeout of a payment. Then a release is wrong, too,
-//! because the next caller would pay at once. [`Once::on_error`] can decide for each error.
+//! Some errors, such as a payment timeout, leave the outcome unknown. Do not release the lease
+//! after such an error, because the next caller would pay again immediately. [`Once::on_error`] can
+//! decide for each error.
 //!
 //! # Invariants
 //!
 //! - The caller draws one attempt for each logical call ([`new_attempt`]). All sends of the
 //!   call carry the same attempt or token.
 //! - After a send whose outcome is unknown, the logical call stays unknown until `acquired`,
-//!   `replay`, `completed`, `already_complete`, `extended` or `released` settles it. Refusals do
-//!   not settle it. `too_late` and `in_progress` are refusals, too.
+//!   `replay`, `completed`, `already_complete`, `extended`, `released` or `abandoned` settles it.
+//!   Refusals do not settle it. `too_late` and `in_progress` are refusals, too.
 //! - If a release is sent again after an unknown outcome, `absent` and `stolen` both count
 //!   as released, because the token does not hold the record any more.
 //! - One deadline covers all sends, dials and pauses of a call.
@@ -126,8 +127,8 @@
 //!
 //! - A holder may act until a deadline that is counted from *before* the send of the last
 //!   successful heartbeat. It is the lease minus a margin, on a clock that goes on while the
-//!   machine is suspended ([`BootTime`]). Until then, no other caller can steal the record. After
-//!   it, the lease stays lost, whatever a later answer says.
+//!   machine is suspended ([`BootTime`]). Until then, no other caller can take over, unless an
+//!   operator intervenes. After the deadline, the lease stays lost, whatever a later answer says.
 //! - Before this deadline, only a definite answer ends a lease: `lease_lost`, or `too_late`
 //!   for a heartbeat. Other refusals, lost connections and silence do not. After these, the next
 //!   heartbeat follows soon, to another node if necessary.
@@ -140,27 +141,27 @@
 //!   cancellation releases the record. The result, or a mark in its place ([`NotKept`]), is retried
 //!   under heartbeats until it is recorded or [`ClientBuilder::record_for`] is over.
 //! - Concurrent [`Client::once`] calls of one client for the same record and fingerprint
-//!   acquire it one after the other. A result is shared only with the calls that were waiting for
-//!   it.
+//!   take turns, for as long as they may wait. A result is shared only with the calls that were
+//!   waiting for it.
 //! - The heartbeats of all leases of a client share one task and one timer. Those that are
 //!   due together share a frame.
 //! - Every [`LeaseHandle`] reports the lease as lost before its guard sends a complete, a
-//!   release or an abandon. So no other caller can hold the record while an old thread still believes that it
-//!   does.
+//!   release or an abandon.
 //! - Heartbeats have their own thread, one in the process. They also have their own
 //!   connection, which is dialled for the first heartbeat. So an action keeps its lease even if it
 //!   blocks all threads of its runtime. [`LeaseHandle::lost`] checks the clock itself, so it
 //!   returns without heartbeats, too.
-//! - One function decides how a lease without a result ends ([`Cause`]). Unless the program
-//!   asks for it, the trace of an earlier run is never deleted. A holder that takes over from it is
-//!   told so ([`LeaseHandle::may_have_run`]).
+//! - [`Cause`] lists how a lease without a result ends. If an earlier attempt may have run, the
+//!   client keeps the record, so that the next holder sees [`LeaseHandle::may_have_run`]. The
+//!   exceptions are locks, and a release that the program asks for.
 //! - No complete is sent while a receipt of the lease is [`Blocked`].
 //! - An acquire that is given up with an unknown outcome is withdrawn in the background, and
 //!   again when its last request has expired. An attempt that the program has supplied is never
 //!   withdrawn, because the program may resume it. A lock with a send in doubt is also withdrawn after
 //!   its release.
-//! - No complete, release or abandon is sent for a lease while a call inside its action has
-//!   [returned early](Once::return_early) and that call's result is pending.
+//! - If a call in an action's own task or thread has returned early, the action's lease is not
+//!   completed, released or abandoned while that call's result is pending. [`Once::return_early`]
+//!   has the exception for `run_together`.
 //!
 //! # What is guaranteed when
 //!
@@ -185,8 +186,9 @@
 //! - With the clock or the dialler of a test ([`ClientBuilder::clock`]), heartbeats run in the
 //!   runtime in which the first lease was acquired. An action that blocks all its threads stops the
 //!   heartbeats.
-//! - An error or a panic of an action releases a fresh grant by default. If the action may have had
-//!   its effect, that is wrong: see [`LeaseHandle::keep`] and [`Once::on_error`].
+//! - An error or a panic of an action releases its lease by default ([`Cause`] lists the
+//!   exceptions). If the action may have had its effect, that is wrong: see [`LeaseHandle::keep`]
+//!   and [`Once::on_error`].
 //! - Before cluster version 8, an acquire whose answer is lost, or that is dropped while it waits, may
 //!   still take the record for one lease.
 //! - The client is made for Linux. It compiles for macOS, too, but no test runs it there. A lease

@@ -46,8 +46,8 @@ pub struct Once<P = OnError> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Done<T> {
     /// This call ran the action. Its result is stored or, with [`Once::return_early`], is being
-    /// stored. A result is not stored if it would replay as different data ([`Once::strict`]), or
-    /// exceeds its scope's maximum size ([`Event::OversizedResult`]).
+    /// stored. A result is not stored if decoding and re-encoding changes it ([`Once::strict`]), or
+    /// if it exceeds its scope's maximum size ([`Event::OversizedResult`]).
     Ran(T),
     /// Another call, or an earlier item of the same batch, ran the action. Contains the stored
     /// result.
@@ -173,9 +173,9 @@ impl<P> Once<P> {
     }
 
     /// The maximum time that the action may run. After that, heartbeats stop, an async action is
-    /// dropped, and the call fails with [`OnceError::LeaseLost`]. An action of the blocking client
-    /// keeps running instead, and its result is stored unless another caller has taken over. By
-    /// default there is no limit. See [`LeaseRequest::max_hold`].
+    /// dropped, and the call fails with [`OnceError::LeaseLost`]. Blocking code cannot be
+    /// interrupted: if it returns a result late, the result is stored unless another caller has
+    /// taken over. By default there is no limit. See [`LeaseRequest::max_hold`].
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.request = self.request.max_hold(limit);
         self
@@ -195,8 +195,8 @@ impl<P> Once<P> {
         self
     }
 
-    /// Returns as soon as the result is encoded and checked, and records it in the background. A first
-    /// attempt then waits for one commit instead of two.
+    /// Returns as soon as the result is encoded and checked, and records it in the background. A
+    /// call that runs the action then waits for one commit instead of two.
     ///
     /// **A crash, or an exit without [`Client::close`], can repeat an action whose caller saw success.**
     /// That is harmless if every effect is in the transaction of a [receipt](crate::receipts). Until the
@@ -253,7 +253,7 @@ impl<P> Once<P> {
     /// returns a value, the client tries to record the value, and never releases the record.
     ///
     /// # Errors
-    /// [`OnceError`], which says whether the action ran here.
+    /// [`OnceError`]. The action may have run even though the call failed.
     ///
     /// # Dropping
     /// A waiting call leaves its queue. If the action is running, it is dropped, and its lease is
@@ -276,7 +276,7 @@ impl<P> Once<P> {
     /// bytes.
     ///
     /// # Errors
-    /// [`OnceError`], which says whether the action ran here.
+    /// [`OnceError`]. The action may have run even though the call failed.
     ///
     /// # Dropping
     /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
@@ -293,7 +293,7 @@ impl<P> Once<P> {
     /// codec. Duplicates get the stored payload, which may be a [`NotKept`] marker.
     ///
     /// # Errors
-    /// [`OnceError`], which says whether the action ran here.
+    /// [`OnceError`]. The action may have run even though the call failed.
     ///
     /// # Dropping
     /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
