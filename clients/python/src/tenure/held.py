@@ -142,9 +142,9 @@ class Held:
         not repeated, even if a holder crashes or is paused.
 
         ``db`` is a psycopg 3 or Django connection, a SQLAlchemy Engine, Connection or Session, or a
-        :class:`tenure.receipts.Adapter`. ``body`` gets the library's transaction object, and must
-        not commit or roll back. If ``body`` raises, its writes are rolled back, and the exception
-        propagates.
+        :class:`tenure.receipts.Adapter`. ``body`` gets the connection or session to write through
+        (from an adapter, its ``tx``), and must not commit or roll back. If ``body`` raises, its
+        writes are rolled back, and the exception propagates.
 
         - ``step``: a name for each of several transactions under one lease. Reusing a step that has
           succeeded under this lease raises :class:`InvalidArgument`.
@@ -190,8 +190,8 @@ class Held:
 
         ``db`` is an asyncpg Pool or Connection, a psycopg 3 AsyncConnection, a SQLAlchemy
         AsyncEngine, AsyncConnection or AsyncSession, or a :class:`tenure.receipts.AsyncAdapter`.
-        ``body`` gets the library's transaction object, and must not commit or roll back. If
-        ``body`` raises, its writes are rolled back.
+        ``body`` gets the connection or session to write through (from an adapter, its ``tx``), and
+        must not commit or roll back. If ``body`` raises, its writes are rolled back.
 
         Raises :class:`FingerprintMismatch` if the receipt belongs to a different request, and
         :class:`AlreadyInProgress` if another holder's transaction stays open for ``wait`` seconds

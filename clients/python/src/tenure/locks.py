@@ -67,7 +67,8 @@ class HeldLock:
         :attr:`may_have_run`."""
         self.may_have_run = lease.may_have_run
         """Whether the previous holder may have left its work unfinished, because it did not release
-        the lock. False once that holder's record has expired."""
+        the lock. False once that holder's record has expired. Also true, even without a previous
+        holder, if the response that granted the lock was lost."""
 
     def check(self) -> None:
         """Raises :class:`LeaseLost` if the lock is lost, may have expired, or was released. It

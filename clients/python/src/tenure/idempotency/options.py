@@ -129,8 +129,10 @@ class Options:
     Applies only to the Django middleware, or the ASGI middleware with ``receipt``."""
     rollback_on_error: bool = False
     """Whether to roll back and respond with 500 if the handler raises, and an exception handler
-    turns that into a successful response. By default the writes commit, with a warning. Requires
-    the Django middleware, or the ASGI middleware with ``receipt`` around Starlette or FastAPI."""
+    turns that into a successful response. By default the writes commit, with a warning, unless the
+    exception has already rolled them back, as in :func:`tenure.fastapi.session_dependency`.
+    Requires the Django middleware, or the ASGI middleware with ``receipt`` around Starlette or
+    FastAPI."""
     isolation: str | None = None
     """The isolation level of each request's SQL transaction: "read committed", "repeatable read" or
     "serializable". The default is the connection's level. Requires the Django middleware, or the

@@ -93,7 +93,9 @@ def keep_writes() -> None:
     as does a request whose transaction has already failed. Outside such a handler, the call does
     nothing.
 
-    If the 4xx is not stored, such as 401 or 429, a retry repeats the writes that were kept.
+    A session from :func:`tenure.fastapi.session_dependency` still rolls back if the handler raises,
+    so commit the session before you raise ``HTTPException``. If the 4xx is not stored, such as 401
+    or 429, a retry repeats the writes that were kept.
     """
     if (request := open_request()) is not None:
         request.keeps_writes = True

@@ -96,7 +96,8 @@ class Client(Settings):
     - ``ca`` (or TENURE_CA): the path of a PEM file with the certificates to trust.
     - ``credential`` (or TENURE_CREDENTIAL): a secret of the form ``tnr_ID_SECRET``.
       ``credential_file`` (or TENURE_CREDENTIAL_FILE) is the path of a file that contains it.
-    - ``tls``: a custom SSL context. With ``tls``, a CA or a credential, the client uses TLS.
+    - ``tls``: a custom SSL context. With ``tls``, a CA or a credential, a ``host:port`` endpoint
+      uses TLS. An ``http://`` endpoint does not.
     """
 
     _connect: Callable[..., Connections] = Connections
@@ -518,11 +519,11 @@ class Client(Settings):
 
         If ``fn`` raises, the exception propagates and nothing is stored. By default the record is
         deleted, and the next caller runs ``fn`` again. After a cancellation, an interrupt, a
-        takeover, a resumed attempt or a committed receipt, the lease is abandoned instead, so the
-        next holder sees ``may_have_run``. After :class:`Unsure` or ``keep()``, or if ``fn`` may
-        still be running in a thread, the lease is left to expire. In a manual scope the record
-        stays by default, and later calls raise :class:`AlreadyInProgress` until an operator
-        resolves it.
+        takeover, a resumed attempt, a committed receipt or the end of ``max_hold``, the lease is
+        abandoned instead, so the next holder sees ``may_have_run``. After :class:`Unsure` or
+        ``keep()``, or if an asyncio cancellation leaves ``fn`` running in a thread, the lease is
+        left to expire. In a manual scope the record stays by default, and later calls raise
+        :class:`AlreadyInProgress` until an operator resolves it.
 
         Raises :class:`AlreadyInProgress` if another caller is running the action,
         :class:`FingerprintMismatch` if the key was completed for a different request, and
@@ -550,14 +551,15 @@ class Client(Settings):
           too large. A result that only exceeds the scope's ``--max-result-size`` is dropped
           instead.
         - ``on_error``: how the lease ends if ``fn`` raises an ordinary exception: "release" (delete
-          the record), "abandon" or "keep" (let the lease expire). See :meth:`lease` for what
-          overrides this option.
+          the record), "abandon" or "keep" (let the lease expire). After ``max_hold``, "release"
+          abandons instead. See :meth:`lease` for what else overrides this option.
         - ``timeout``: the limit for acquiring, and again for storing the result. It does not limit
           ``fn``. The default is the client's ``timeout``.
         - ``max_hold``: how long ``fn`` may run before its heartbeats stop, so that a hung ``fn``
           cannot block the key forever. By default there is no limit. With this option,
           the asyncio client cancels ``fn`` then, or if the lease is lost earlier. A thread is not
-          interrupted. A late result is still stored, unless another caller has taken over.
+          interrupted. A late result is still stored, unless the record was taken over or no longer
+          exists.
         - ``join``: for a call inside an HTTP request that a middleware runs in a SQL transaction.
           True stores the result only after that transaction commits, and False stores it at once.
           The default stores it at once, and logs a warning.
