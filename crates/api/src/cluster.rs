@@ -189,7 +189,8 @@ pub enum MemberRole {
 pub struct Scrubbed {
     /// The node that was asked.
     pub id: u64,
-    /// Whether its files are rid of what was erased through the index. If not, it works on that.
+    /// Whether the records erased through the index are gone from the node's files. If not, the scrub
+    /// continues.
     pub done: bool,
 }
 

@@ -54,7 +54,7 @@ pub struct Declaration {
     pub principal: Principal,
     /// The credential's display name.
     pub name: String,
-    /// What it allows.
+    /// What the credential allows.
     pub grants: Grants,
     /// How long earlier secrets stay valid after a rotation, in milliseconds.
     pub overlap_ms: u64,
@@ -153,11 +153,11 @@ pub fn id(text: &str) -> Result<CredentialId, Refusal> {
 pub struct ListedCredential {
     /// The credential's id.
     pub id: CredentialId,
-    /// What it is for.
+    /// The credential's display name.
     pub name: Box<str>,
-    /// What it allows.
+    /// What the credential allows.
     pub grants: Grants,
-    /// When it was created.
+    /// When the credential was created.
     pub created_ms: u64,
     /// The credential's deadline. None if it never expires.
     pub expires_ms: Option<u64>,

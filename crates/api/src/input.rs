@@ -106,7 +106,7 @@ pub struct Address {
     pub host: String,
     /// The given port, or that of the scheme.
     pub port: u16,
-    /// Whether it was written with `https://`.
+    /// Whether the address was written with `https://`.
     pub is_https: bool,
 }
 

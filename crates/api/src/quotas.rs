@@ -70,7 +70,7 @@ pub struct ListedQuota {
     pub limits: QuotaLimits,
     /// How many records there are, including expired ones that are not purged yet.
     pub used: u64,
-    /// Whether it is still counting the records that were there when it was set.
+    /// Whether the records that existed when the quota was set are still being counted.
     pub counting: bool,
 }
 

@@ -164,13 +164,13 @@ impl Selection {
         self.ranges.iter().map(|range| range.scopes.clone()).collect()
     }
 
-    /// Where its first record can be stored.
+    /// Where the selection's first record can be stored.
     #[must_use]
     pub fn start(&self) -> &[u8] {
         self.ranges.first().map_or(&[], |range| &range.stored)
     }
 
-    /// Whether it includes a record.
+    /// Whether the selection includes a record.
     #[must_use]
     pub fn has(&self, name: &Name) -> bool {
         name.key().starts_with(&self.key_prefix) && self.ranges.iter().any(|range| range.has(name))

@@ -24,7 +24,7 @@ pub struct View {
 pub enum ViewState {
     /// The action is running under a lease.
     InProgress {
-        /// When it was acquired.
+        /// When the record was acquired.
         acquired_ms: u64,
         /// The deadline of the lease.
         lease_until_ms: u64,
@@ -33,7 +33,7 @@ pub enum ViewState {
     },
     /// The action has finished.
     Complete {
-        /// When it was completed.
+        /// When the record was completed.
         completed_ms: u64,
         /// The deadline until which the result is kept.
         expires_ms: u64,

@@ -89,7 +89,7 @@ impl Op {
         }
     }
 
-    /// Whether it changes no record.
+    /// Whether the operation changes no record.
     #[must_use]
     pub fn is_read(&self) -> bool {
         match self {
@@ -208,9 +208,9 @@ pub struct Event {
     pub key: String,
     /// The operation.
     pub op: Op,
-    /// When it was sent, in nanoseconds since the start of the run.
+    /// When the request was sent, in nanoseconds since the start of the run.
     pub started: u64,
-    /// When its outcome was known, in nanoseconds since the start of the run.
+    /// When the request's outcome was known, in nanoseconds since the start of the run.
     pub ended: u64,
     /// The outcome.
     pub outcome: Outcome,

@@ -25,7 +25,7 @@ const CAUGHT_UP_MS: u64 = 1000;
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Call {
-    /// When it was made.
+    /// When the call was made.
     pub began: Duration,
     /// None if it has failed.
     pub latency: Option<Duration>,
@@ -75,9 +75,9 @@ impl Deadlines {
 pub struct Observations {
     /// The member with the fault.
     pub member: u64,
-    /// When it had the fault.
+    /// When the member had the fault.
     pub fault: Range<Duration>,
-    /// When it was dead, for comparison.
+    /// When the member was dead, for comparison.
     pub dead: Range<Duration>,
     /// Calls at a fixed rate, whatever their latency.
     pub calls: Vec<Call>,

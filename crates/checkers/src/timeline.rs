@@ -11,7 +11,7 @@ pub struct Row {
     pub from: u64,
     /// The row's end, in nanoseconds since the start of the run.
     pub until: u64,
-    /// What it is.
+    /// The row's description.
     pub what: String,
     /// What came of it.
     pub came: String,

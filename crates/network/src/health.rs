@@ -69,7 +69,7 @@ pub(crate) struct Observed {
     pub(crate) is_voter: bool,
     /// None if there is no recent one.
     pub(crate) report: Option<Report>,
-    /// Whether its build sends no reports.
+    /// Whether the member's build sends no reports.
     pub(crate) is_older_build: bool,
     /// An older build says this much, if it has a region.
     pub(crate) is_full: bool,

@@ -30,7 +30,7 @@ pub(crate) struct Own<'a> {
     /// How far its log and its votes have come. None for an empty disk.
     pub(crate) reached: Option<Reached>,
     pub(crate) has_entries: bool,
-    /// Whether it takes part in Raft already.
+    /// Whether the node takes part in Raft already.
     pub(crate) is_active: bool,
 }
 

@@ -108,7 +108,7 @@ impl Pattern {
         (literals.len(), literals, self.rank())
     }
 
-    /// Whether it covers only what `wider` covers, too.
+    /// Whether the pattern covers only what `wider` covers, too.
     fn is_within(&self, wider: &Self) -> bool {
         let mut own = self.without_scripts();
         wider

@@ -14,7 +14,7 @@ use crate::table::Table;
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) table: RwLock<Arc<Table>>,
-    /// Where it serves. Before that, no request has used a table.
+    /// The runtime that serves requests. Until it is set, no request has used a table.
     pub(crate) runtime: OnceLock<Handle>,
     /// The drains of the tables that a reload has replaced.
     pub(crate) retiring: TaskTracker,

@@ -59,11 +59,11 @@ struct Tables {
 pub struct Credential {
     /// The credential's public id.
     pub id: CredentialId,
-    /// What it is for, for people. May be empty.
+    /// The credential's display name. May be empty.
     pub name: Box<str>,
-    /// What it allows.
+    /// What the credential allows.
     pub grants: Grants,
-    /// When it was created.
+    /// When the credential was created.
     pub created_ms: u64,
     /// The credential's deadline. None if it never expires.
     pub expires_ms: Option<u64>,

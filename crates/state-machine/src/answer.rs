@@ -238,7 +238,7 @@ pub struct TookOver {
     pub token: Token,
     /// The holder.
     pub holder: Holder,
-    /// When it was acquired, in milliseconds of cluster time.
+    /// When the previous holder acquired the record, in milliseconds of cluster time.
     pub acquired_ms: u64,
 }
 
@@ -249,7 +249,7 @@ pub struct Replay {
     pub token: Token,
     /// The result, if there is one.
     pub payload: Option<Arc<Payload>>,
-    /// When it was completed, in milliseconds of cluster time.
+    /// When the record was completed, in milliseconds of cluster time.
     pub completed_ms: u64,
     /// The deadline until which it is kept, in milliseconds of cluster time.
     pub expires_ms: u64,
@@ -260,7 +260,7 @@ pub struct Replay {
 pub struct Completion {
     /// The token that completed it.
     pub token: Token,
-    /// When it was completed, in milliseconds of cluster time.
+    /// When the record was completed, in milliseconds of cluster time.
     pub completed_ms: u64,
     /// The deadline until which it is kept, in milliseconds of cluster time.
     pub expires_ms: u64,

@@ -23,7 +23,7 @@ pub struct Record {
     pub holder: Holder,
     /// The hash of the request, if the acquire had one.
     pub fingerprint: Option<Fingerprint>,
-    /// When it was acquired.
+    /// When the record was acquired.
     pub acquired_ms: u64,
     /// The state of the record.
     pub state: State,
@@ -46,7 +46,7 @@ pub enum State {
     },
     /// The action has finished. Every duplicate gets its result.
     Complete {
-        /// When it was completed.
+        /// When the record was completed.
         completed_ms: u64,
         /// The deadline until which the result is kept.
         expires_ms: u64,

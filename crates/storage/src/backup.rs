@@ -86,7 +86,7 @@ pub struct MemberSaved {
     pub http: String,
     /// The member's RPC address, as host:port.
     pub rpc: String,
-    /// Whether it had a vote.
+    /// Whether the member had a vote.
     pub votes: bool,
 }
 

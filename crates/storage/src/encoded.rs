@@ -70,7 +70,7 @@ pub struct SnapshotMeta {
 }
 
 impl Entry {
-    /// Whether it has the leader's time. Blank entries and memberships have none.
+    /// Whether the entry has the leader's time. Blank entries and memberships have none.
     #[must_use]
     pub fn has_stamp(&self) -> bool {
         matches!(self.payload, Payload::Normal(_))

@@ -32,9 +32,9 @@ pub(crate) struct Nodes {
 /// A node that runs.
 #[derive(Debug, Clone)]
 pub(crate) struct Up {
-    /// Where it takes JSON.
+    /// The node's HTTP address.
     pub(crate) http: SocketAddr,
-    /// Where it takes frames.
+    /// The node's RPC address.
     pub(crate) rpc: String,
     /// None for a node that is a process of its own.
     pub(crate) state: Option<StateStore>,

@@ -49,7 +49,7 @@ pub(crate) struct Terms {
     pub(crate) margin: Duration,
     /// How long the holder may act at all, whatever its heartbeats do.
     pub(crate) max_hold: Option<Duration>,
-    /// Whether it is a lock, which has no effect to leave a trace of.
+    /// Whether the lease is a lock, which need not leave a trace of a side effect.
     pub(crate) is_lock: bool,
 }
 

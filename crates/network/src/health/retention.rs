@@ -25,7 +25,7 @@ const CATCHING_UP: u64 = 4;
 pub(crate) struct Follower {
     /// The last entry that it has, or will have with the snapshot that it is being sent.
     pub(crate) index: u64,
-    /// Whether it is receiving entries or a snapshot.
+    /// Whether the member is receiving entries or a snapshot.
     pub(crate) is_catching_up: bool,
 }
 

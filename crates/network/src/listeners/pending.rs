@@ -27,7 +27,7 @@ pub(crate) struct PendingRequest {
     pub(crate) id: u64,
     /// The latest moment for its answer.
     pub(crate) deadline: Instant,
-    /// Where it comes from.
+    /// Where the request comes from.
     pub(crate) origin: Origin,
     pub(crate) stopwatch: Stopwatch,
     /// The request's name in the metrics.

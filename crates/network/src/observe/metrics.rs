@@ -31,7 +31,7 @@ const PREFIX: &str = "tenure";
 
 /// The process that a node runs in.
 pub trait Process: Debug + Send + Sync {
-    /// What it uses now. May block for some milliseconds.
+    /// What the process uses now. May block for some milliseconds.
     fn usage(&self) -> ProcessUsage;
 }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 pub(crate) struct Stopwatch {
     pub(crate) arrived: Instant,
     admitted: Instant,
-    /// When it began to wait for a record, and the latest end of that wait.
+    /// When the request began to wait for a record, and the latest end of that wait.
     wait: OnceLock<(Instant, Instant)>,
 }
 

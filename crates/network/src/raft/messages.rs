@@ -128,7 +128,7 @@ pub enum PeerAnswer {
     Probed {
         /// The records that clients of this node were granted in the last five minutes.
         first_attempts: u64,
-        /// Whether it would refuse acquires and completes as a leader, for lack of disk space.
+        /// Whether the node would refuse acquires and completes as a leader, for lack of disk space.
         is_full: bool,
     },
     /// To [`PeerMessage::Report`]. Protocol 5.
@@ -162,7 +162,7 @@ pub enum StreamRefusal {
 pub struct Voted {
     /// The voter's vote now.
     pub vote: encoded::Vote,
-    /// Whether it is for the candidate.
+    /// Whether the vote is for the candidate.
     pub vote_granted: bool,
     /// The last entry of the voter's log.
     pub last_log_id: Option<LogId>,
@@ -206,7 +206,7 @@ impl PeerMessage {
         }
     }
 
-    /// Whether it can add a stamp to the log or the state.
+    /// Whether the message can add a stamp to the log or the state.
     pub(crate) fn has_stamps(&self) -> bool {
         if let Self::Append(append) | Self::Stream(append) = self {
             return append.entries.iter().any(Entry::has_stamp);

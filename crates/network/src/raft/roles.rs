@@ -36,7 +36,7 @@ pub(crate) struct HeardLeader {
     pub(crate) id: u64,
 }
 
-/// What it takes to follow which node leads.
+/// The state for tracking which node leads.
 pub(crate) struct Follow {
     pub(crate) raft: Raft,
     pub(crate) time: Arc<LeaderTime>,

@@ -19,7 +19,7 @@ use crate::request::shares::Owner;
 pub(crate) struct Admitted {
     pub(crate) ask: Ask,
     pub(crate) extension: Option<Extension>,
-    /// What its response will have besides the reply.
+    /// What the request's response will have besides the reply.
     pub(crate) details: Mutex<Vec<Detail>>,
     pub(crate) deadlines: Deadlines,
     pub(crate) origin: Origin,

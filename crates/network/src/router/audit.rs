@@ -62,7 +62,8 @@ pub struct AuditEvent {
     pub from: Option<IpAddr>,
     /// The request, as the metrics name it.
     pub what: &'static str,
-    /// What it concerns: the id of a node or of a credential, a scope, or a record's name in logs.
+    /// What the event concerns: the id of a node or of a credential, a scope, or a record's name in
+    /// logs.
     pub on: Option<String>,
     /// What became of the request.
     pub outcome: AuditOutcome,

@@ -107,7 +107,7 @@ impl During {
         }
     }
 
-    /// Whether it is measured until it is done.
+    /// Whether the activity is measured until it is done.
     fn has_end(self) -> bool {
         matches!(self, Self::Purge | Self::Backup | Self::Erase)
     }

@@ -87,7 +87,7 @@ pub(crate) struct Config {
     pub(crate) bind_rpc: String,
     /// Directory for its log and state.
     pub(crate) data_dir: PathBuf,
-    /// How it enters a cluster if it has no log.
+    /// How the node enters a cluster if it has no log.
     pub(crate) joining: JoinSetting,
     /// The cluster's id, if one is given.
     pub(crate) cluster_id: Option<String>,
@@ -137,7 +137,7 @@ pub(crate) struct Config {
 pub(crate) struct Misconfigured(pub(crate) String);
 
 impl Args {
-    /// The same settings. If there are none at all, those of this machine's service. None if it has no
+    /// These settings. If there are none at all, those of this machine's service. None if it has no
     /// service, either.
     pub(crate) fn or_service(self) -> Option<Self> {
         if self.config.is_some() || self.settings != Settings::default() {

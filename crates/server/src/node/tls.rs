@@ -133,7 +133,7 @@ pub(crate) struct End<'a> {
 }
 
 impl End<'_> {
-    /// Whether it is time for the next one.
+    /// Whether the certificate is due for renewal.
     pub(crate) fn is_near(&self) -> bool {
         self.until.left() < WARN_BEFORE
     }

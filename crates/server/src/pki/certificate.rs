@@ -19,7 +19,7 @@ pub(crate) struct Certificate {
     pub(crate) not_before: Moment,
     pub(crate) not_after: Moment,
     pub(crate) is_ca: bool,
-    /// What it is valid for. Kinds of names that Tenure does not use are left out.
+    /// What the certificate is valid for. Kinds of names that Tenure does not use are left out.
     pub(crate) names: Vec<SanType>,
     /// DER of the SubjectPublicKeyInfo.
     pub(crate) public_key: Vec<u8>,
@@ -107,7 +107,7 @@ impl Certificate {
         uris.find_map(|uri| uri.strip_prefix(begins))
     }
 
-    /// What it is valid for, as text.
+    /// What the certificate is valid for, as text.
     pub(crate) fn valid_for(&self) -> Vec<String> {
         let text = |name: &SanType| {
             if let SanType::DnsName(name) | SanType::URI(name) = name {

@@ -55,7 +55,7 @@ pub(crate) struct Finished {
     /// The exit code: 128 + n if signal n has ended the command. `None` if the command was killed
     /// by its watcher or together with it.
     pub(crate) code: Option<u8>,
-    /// Whether it was told to end. It may have handled that, and exited with any code.
+    /// Whether the command was told to end. It may have handled that, and exited with any code.
     pub(crate) was_interrupted: bool,
     /// Whether the watcher has ended in order. If not, processes that it had to kill may still run.
     pub(crate) has_stopped: bool,

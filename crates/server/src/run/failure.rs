@@ -21,9 +21,9 @@ pub(crate) enum OnFailure {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct End {
     pub(super) code: u8,
-    /// Whether it was told to end: by a signal to this process, or by `--timeout`.
+    /// Whether the command was told to end: by a signal to this process, or by `--timeout`.
     pub(super) was_interrupted: bool,
-    /// Whether it is certain that none of its processes goes on after a failure.
+    /// Whether all of the command's processes have certainly stopped after a failure.
     pub(super) has_stopped: bool,
 }
 

@@ -54,7 +54,7 @@ pub(crate) struct Program {
     pub(crate) variables: BTreeMap<String, Option<String>>,
     /// The program's standard input, if that is not the one of this process.
     pub(crate) stdin: Option<Arc<File>>,
-    /// Whether it stays in the process group of this process, so that it can use the terminal.
+    /// Whether the command stays in the process group of this process, so that it can use the terminal.
     pub(crate) shares_terminal: bool,
 }
 

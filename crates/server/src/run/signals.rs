@@ -23,12 +23,12 @@ const SI_KERNEL: i32 = 0x80;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Received {
     pub(crate) signal: Signal,
-    /// Whether it is Ctrl-C or Ctrl-\, which the terminal sends to the whole process group.
+    /// Whether the signal is Ctrl-C or Ctrl-\, which the terminal sends to the whole process group.
     pub(crate) is_typed: bool,
 }
 
 impl Received {
-    /// Whether it asks this process to end.
+    /// Whether the signal asks this process to end.
     pub(crate) fn is_end(self) -> bool {
         !matches!(self.signal, Signal::USR1 | Signal::USR2)
     }

@@ -36,9 +36,9 @@ pub enum AccessChange {
 pub struct NewCredential {
     /// The credential's id and its secret.
     pub principal: Principal,
-    /// What it is for, for people. At most [`CREDENTIAL_NAME_CHARS`] characters.
+    /// The credential's display name. At most [`CREDENTIAL_NAME_CHARS`] characters.
     pub name: Box<str>,
-    /// What it allows.
+    /// What the credential allows.
     pub grants: Grants,
     /// How long it is valid, in milliseconds. None if it never expires.
     pub expires_in_ms: Option<u64>,

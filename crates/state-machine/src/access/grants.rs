@@ -65,9 +65,9 @@ pub struct ScopeGrant {
 /// Everything that a credential allows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Grants {
-    /// What it allows on records. At most [`CREDENTIAL_GRANTS`].
+    /// What the credential allows on records. At most [`CREDENTIAL_GRANTS`].
     pub scopes: Vec<ScopeGrant>,
-    /// What it allows on the cluster.
+    /// What the credential allows on the cluster.
     pub cluster: BTreeSet<ClusterVerb>,
 }
 
@@ -271,7 +271,7 @@ impl ScopePattern {
         }
     }
 
-    /// Whether it includes a scope.
+    /// Whether the pattern includes a scope.
     #[must_use]
     pub fn has(&self, scope: &str) -> bool {
         match self {
@@ -280,7 +280,7 @@ impl ScopePattern {
         }
     }
 
-    /// Whether it includes all scopes of `other`.
+    /// Whether the pattern includes all scopes of `other`.
     fn covers(&self, other: &Self) -> bool {
         self.has(other.text()) && !matches!((self, other), (Self::Exact(_), Self::Prefix(_)))
     }

@@ -33,7 +33,7 @@ struct Chunk {
     used: Vec<u64>,
 }
 
-/// Whether it is a prefix, and its text. Sorts like [`ScopePattern`].
+/// Whether the pattern is a prefix, and its text. Sorts like [`ScopePattern`].
 type Key<'a> = (bool, &'a str);
 /// The number of a chunk, and a position in it.
 type Position = (usize, usize);

@@ -31,7 +31,7 @@ pub struct Summary {
     pub bytes: u64,
     /// The hash of the state, in hex: the same that a node's snapshot at this log position has.
     pub hash: String,
-    /// Whether it may lack writes that were acknowledged before it was saved.
+    /// Whether the backup may lack writes that were acknowledged before it was saved.
     pub is_stale: bool,
 }
 

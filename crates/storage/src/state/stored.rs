@@ -21,7 +21,7 @@ pub(super) type Stored = Option<Arc<Record>>;
 pub(crate) struct Summary {
     /// The record's approximate size before compression.
     pub(crate) bytes: u32,
-    /// Whether it is in progress.
+    /// Whether the record is in progress.
     pub(crate) is_lease: bool,
 }
 

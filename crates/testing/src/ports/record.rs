@@ -27,7 +27,7 @@ pub struct Exchange {
     pub lease_ms: Option<u64>,
     /// When the request arrived.
     pub from: Instant,
-    /// When its answer left, or its connection broke.
+    /// When the response was sent, or the connection broke.
     pub until: Instant,
     /// The name of the fault that was injected into the request, if any.
     pub fault: Option<&'static str>,

@@ -24,7 +24,7 @@ pub struct Facts {
     pub subject: String,
     /// The common name of the CA that has signed it. Empty if it has none.
     pub issuer: String,
-    /// Whether it may sign other certificates.
+    /// Whether the certificate may sign other certificates.
     pub is_ca: bool,
     /// The owner's public key, as a SubjectPublicKeyInfo in DER.
     pub public_key: Vec<u8>,

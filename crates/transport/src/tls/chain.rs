@@ -19,9 +19,10 @@ use super::{Facts, TlsError};
 pub struct Link {
     /// What messages call it, like `the CA "Example Root"`.
     pub name: String,
-    /// Whether it is from the CA bundle, and not from the file with the node's certificate.
+    /// Whether the certificate is from the CA bundle, and not from the file with the node's
+    /// certificate.
     pub is_in_bundle: bool,
-    /// What it says.
+    /// The certificate's contents.
     pub facts: Facts,
 }
 

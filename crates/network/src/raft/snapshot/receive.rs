@@ -62,7 +62,7 @@ pub(crate) struct Resumable(Mutex<Option<Kept>>);
 struct Kept {
     transfer: u64,
     download: Download,
-    /// Whether it has had no connection since the last check.
+    /// Whether the transfer has had no connection since the last check.
     is_idle: bool,
 }
 

@@ -297,7 +297,7 @@ impl Homes {
 }
 
 impl Settings {
-    /// The same settings, with relative paths taken from `homes`.
+    /// These settings, with relative paths taken from `homes`.
     fn within(mut self, homes: &Homes) -> Self {
         let Self {
             data_dir,
