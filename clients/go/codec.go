@@ -13,8 +13,9 @@ import (
 type Payload struct {
 	// Type is a media type, or empty.
 	Type string
-	// Body is the encoded result, of at most 1 MiB. If a result exceeds a scope's lower limit, the
-	// call succeeds, but the cluster stores a marker instead: see [Payload.NotKept].
+	// Body is the encoded result, of at most 1 MiB. If one call completes several records
+	// atomically, that limit is divided by their number. If a result exceeds a scope's lower limit,
+	// the call succeeds, but the cluster stores a marker instead: see [Payload.NotKept].
 	Body       []byte
 	Attributes map[string]string
 }

@@ -32,7 +32,7 @@ type Config struct {
 	ClusterID string
 	// OnlyEndpoints sends every request to one of the Endpoints, never directly to the leader's own
 	// address. An endpoint that starts with https:// has the same effect, because it may be a
-	// gateway.
+	// gateway. For an RPC endpoint, requests go to that node's HTTP address.
 	OnlyEndpoints bool
 	// IgnoreEnvironment turns off all defaults from TENURE_ variables.
 	IgnoreEnvironment bool

@@ -249,9 +249,10 @@ func (e *UnknownError) Unwrap() error { return e.Err }
 //
 //   - [ErrLeaseLost]: the client does not retry. Another holder may run the action again.
 //   - [ErrUnencodable]: the client tries to store a marker, so that duplicates get [ErrNotKept].
-//   - [ErrTooLarge]: duplicates get [ErrNotKept], unless Lease.Complete stores a smaller result
-//     before the lease is closed. [Once] closes it after one more lease duration, or when the
-//     client is closed.
+//   - [ErrTooLarge]: the record stays in progress, so that Lease.Complete can store a smaller
+//     result. If the lease is closed first, duplicates get [ErrNotKept]. [OnceMany] and
+//     [OnceTogether] close it immediately. [Once] closes it after one more lease duration, or when
+//     the client is closed.
 //   - [ErrInvalidArgument]: the client does not retry this result.
 //   - Any other: the client keeps the lease alive and retries for [Config.RecordWithin].
 type NotRecordedError struct {

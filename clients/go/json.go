@@ -19,7 +19,8 @@ import (
 // including:
 //
 //   - It does not encode a text that is not UTF-8, or an unexported field that is set, unless that
-//     has the tag `json:"-"`, or is a mutex or the internal state of a protobuf message.
+//     has the tag `json:"-"`, or is a mutex (not a pointer to one) or the internal state of a
+//     protobuf message.
 //   - It does not decode a number of over 15 digits into a float that would change them, or a
 //     top-level object into a struct that has none of its fields.
 //   - A number in an interface value comes back as a [json.Number].

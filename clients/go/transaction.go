@@ -41,9 +41,9 @@ var fingerprintForm = regexp.MustCompile(`^[0-9A-Fa-f]{16,128}$`)
 // commit each step only once.
 //
 // Transact takes [WithStep], [WithIsolation], [WithCodec], and [WithWait], which limits the wait
-// for another holder's open transaction (5 s by default; MySQL, unlike MariaDB, uses the
-// connection's lock timeout instead). The transaction is rolled back if body returns an error or
-// panics, or if ctx ends.
+// for another holder's open transaction (5 s by default). MariaDB rounds that limit up to whole
+// seconds, and MySQL uses the connection's lock timeout instead. The transaction is rolled back if
+// body returns an error or panics, or if ctx ends.
 //
 // Transact does not complete the record. After [ErrFingerprintMismatch], [ErrInProgress] or a
 // commit whose outcome is unknown, the record cannot be completed until a retry succeeds, even if

@@ -104,9 +104,10 @@ type Options struct {
 	// handler. By default the handler sees the deadline, except behind an [http.TimeoutHandler],
 	// and a handler that gives up can run again on a retry.
 	IgnoreDeadline bool
-	// DisconnectTimeout is how long a handler may run after its client has disconnected. The
-	// handler's context is then cancelled, and its response is stored only if it is a complete 2xx:
-	// a 204, or one whose body has reached its Content-Length. By default there is no limit.
+	// DisconnectTimeout is how long a handler may run after its client has disconnected, or an
+	// outer timeout has ended the request's context. The handler's context is then cancelled, and
+	// its response is stored only if it is a complete 2xx: a 204, or one whose body has reached its
+	// Content-Length. By default there is no limit.
 	DisconnectTimeout time.Duration
 
 	// ReturnEarly allows sending a response before the cluster has stored it, which saves one round
@@ -270,9 +271,10 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 
 // Serve handles one request, for an adapter to a framework whose handlers return errors. It replays
 // a stored response, refuses the request, or calls next. If next returns an error, nothing is
-// stored, and the lease ends as [tenure.Lease.End] says, unless next has already written a complete
-// 2xx (a 204, or all of its Content-Length). Serve neither returns nor renders the error. The
-// caller can render it afterwards, through w or the writer that next got.
+// stored, unless next has already written a complete 2xx (a 204, or all of its Content-Length). If
+// next fails before it writes a status, the lease ends as [tenure.Lease.End] says. Serve neither
+// returns nor renders the error. The caller can render it afterwards, through w or the writer that
+// next got.
 func (m *Middleware) Serve(w http.ResponseWriter, r *http.Request, next func(http.ResponseWriter, *http.Request) error) {
 	if !m.Covers(r) {
 		next(w, r)

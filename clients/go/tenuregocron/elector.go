@@ -77,7 +77,7 @@ func (e *Elector) Lease() *tenure.Lease {
 }
 
 // Close releases the leadership, and this elector never becomes the leader again. Call it after the
-// scheduler's Shutdown, which waits for the running jobs.
+// scheduler has shut down and its running jobs have returned.
 func (e *Elector) Close() error {
 	e.turn <- struct{}{}
 	defer func() { <-e.turn }()

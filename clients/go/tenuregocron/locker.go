@@ -45,15 +45,17 @@ func WithLease(d time.Duration) Option {
 // OnOutage sets a callback for runs that are skipped although no other instance is known to run
 // them: the cluster is unreachable or refuses the request, the record waits for an operator, or the
 // previous run was late ([ErrSkipped]). gocron treats these like any other skip. By default they
-// are logged with [slog.Error].
+// are logged with [slog.Error]. Without [WithPeriod], the callback is not called if the previous
+// run is still running.
 func OnOutage(report func(key string, err error)) Option {
 	return func(o *options) { o.onOutage = report }
 }
 
 // CompleteOnShutdown makes a [Locker] record a run as complete even if a shutdown cancelled its
 // context. Use it for jobs that ignore their context, and so always finish. By default such a run
-// counts as interrupted, because gocron does not tell a locker how a job ended. A job created with
-// [Locker.Task] does not need this option.
+// counts as interrupted, because gocron does not tell a locker how a job ended. The locker can miss
+// the shutdown if the job uses [gocron.WithContext]. A job created with [Locker.Task] does not need
+// this option.
 func CompleteOnShutdown() Option {
 	return func(o *options) { o.alwaysFinishes = true }
 }

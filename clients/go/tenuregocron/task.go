@@ -12,7 +12,8 @@ import (
 //
 // If run returns nil, the run counts as finished, even during a shutdown, unless it called
 // [Locker.Interrupted]. After an error, such as ctx.Err() when StopJobs or Update has cancelled the
-// job, or after a panic, the next run has MayHaveRun.
+// job, or after a panic, the next run sees MayHaveRun if the two runs start less than one day plus
+// two gaps apart (see [NewLocker]), or one day plus two periods with [WithPeriod].
 func (l *Locker) Task(job string, run func(ctx context.Context) error) gocron.Task {
 	return gocron.NewTask(func(ctx context.Context) error {
 		lease := l.Lease(job)
