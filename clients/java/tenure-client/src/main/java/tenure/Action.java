@@ -5,8 +5,9 @@ import java.util.List;
 /**
  * Your code that runs while its key's lease is held, as in {@code once}. The action receives the
  * lease, and returns a result of type {@code T}. Its exceptions, including the checked type {@code
- * X}, reach the caller unchanged, with one exception: if the action fails because {@link
- * Options#maxHold} interrupted it, the caller gets {@link LeaseLostException}.
+ * X}, reach the caller unchanged, but after {@link Options#maxHold} has interrupted the action, an
+ * exception that reports the interrupt, such as {@code InterruptedException}, becomes {@link
+ * LeaseLostException}.
  */
 @FunctionalInterface
 public interface Action<T, X extends Throwable> {

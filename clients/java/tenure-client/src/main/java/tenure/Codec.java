@@ -24,10 +24,12 @@ public interface Codec<T> {
    * Serializes a result, deserializes it again as a check, and throws if that round trip fails or
    * changes the value. The default implementation detects a change only in a type that compares by
    * value, and ignores a field that the codec omits. The client reports a failed check as a {@link
-   * ResultWarning}, and duplicates get {@link NoResultException} if the data differs or cannot be
-   * read. The client throws instead of warning if {@link Options#strictResults} is set, or if a SQL
-   * receipt would lose data. If your codec changes values on purpose, override this method to
-   * return {@code encode(value)}.
+   * ResultWarning}, or throws if {@link Options#strictResults} is set.
+   *
+   * <p>After a warning, duplicates get the changed value if it serializes to the same payload
+   * again, as when a codec rounds a timestamp. Otherwise they get {@link NoResultException}, and a
+   * transaction with a SQL receipt throws instead of committing. If your codec changes values on
+   * purpose, override this method to return {@code encode(value)}.
    */
   default Payload encodeChecked(T value) {
     Payload payload = encode(value);
@@ -38,8 +40,8 @@ public interface Codec<T> {
   /**
    * Returns a codec that stores results of {@code type} as JSON, which clients in other languages
    * can read. An object is stored as its fields, and Jackson's annotations apply. The codec throws
-   * instead of losing data: for NaN, a stream, an object without fields, or a stored field that
-   * {@code type} lacks.
+   * for NaN, a stream, an object without fields that is not a record, or a stored field that {@code
+   * type} lacks.
    *
    * <p>The class needs a constructor that Jackson can call, but no {@code equals}. The round-trip
    * check skips {@code @JsonIgnore} and {@code transient} fields. In a field of type {@code

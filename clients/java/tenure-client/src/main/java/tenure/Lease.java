@@ -347,8 +347,8 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Serializes {@code value} without storing it, for a wrapper that calls {@code complete} later.
-   * If duplicates would read back different data, the returned payload is only a placeholder that
-   * says that the result was not stored ({@link Payload#isMark}). With {@link
+   * If the value read back would serialize to different data, the returned payload is only a
+   * placeholder that says that the result was not stored ({@link Payload#isMark}). With {@link
    * Options#strictResults}, this method throws instead. Returns null if the codec stores no
    * payload. Exceptions from encoding are thrown unchanged.
    */

@@ -142,10 +142,11 @@ public final class Options {
 
   /**
    * Returns a copy that sets whether the call throws {@link ResultNotEncodableException} if its
-   * result changes when it is serialized and deserialized. After that exception, the key is still
-   * completed, and duplicates get {@link NoResultException}. By default the first caller gets its
-   * value, the client logs a warning, and duplicates fail only if the data would differ or cannot
-   * be read back.
+   * result fails the serialization round-trip check of {@link Codec#encodeChecked}. With JSON, that
+   * check misses precision that the format drops, as with {@code @JsonFormat}. After that
+   * exception, the key is still completed, and duplicates get {@link NoResultException}. By default
+   * the first caller gets its value, the client logs a warning, and duplicates fail only if the
+   * data would differ or cannot be read back.
    */
   public Options strictResults(boolean strict) {
     return with(copy -> copy.strictResults = strict);

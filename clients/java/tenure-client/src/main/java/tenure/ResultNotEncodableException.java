@@ -2,9 +2,9 @@ package tenure;
 
 /**
  * Thrown if the action ran, but its result cannot be serialized, or, with {@link
- * Options#strictResults}, is not read back unchanged. {@link #value()} has the result. The key is
- * still marked as completed, so the action does not run again, and duplicates get {@link
- * NoResultException}.
+ * Options#strictResults}, fails the round-trip check of {@link Codec#encodeChecked}. {@link
+ * #value()} has the result. The key is still marked as completed, so the action does not run again,
+ * and duplicates get {@link NoResultException}.
  */
 public final class ResultNotEncodableException extends NotRecordedException {
   private static final long serialVersionUID = 1;

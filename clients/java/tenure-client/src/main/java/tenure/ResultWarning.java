@@ -39,10 +39,11 @@ public final class ResultWarning {
   }
 
   /**
-   * Returns what is wrong with the result: {@code other_type} if duplicates get the same data as
-   * other Java types, {@code unreadable} if it is stored but cannot be deserialized, {@code
-   * not_kept} if a placeholder is stored instead, or {@code not_recorded} if its background write
-   * failed after {@link Options#returnEarly}.
+   * Returns what is wrong with the result: {@code other_type} if duplicates get a value that
+   * differs but serializes to the same data, as with other Java types or a codec that rounds,
+   * {@code unreadable} if it is stored but cannot be deserialized, {@code not_kept} if a
+   * placeholder is stored instead, or {@code not_recorded} if its background write failed after
+   * {@link Options#returnEarly}.
    */
   public String reason() {
     if (kind == null) {

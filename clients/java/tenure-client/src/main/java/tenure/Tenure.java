@@ -88,8 +88,9 @@ public final class Tenure implements AutoCloseable {
    * manual takeover policy, the key stays blocked until an operator resolves it: see {@link
    * Options#onError}. The action can also run again after a crash: see {@link Lease#mayHaveRun}.
    *
-   * @throws LeaseLostException if the lease was lost before the action started, or the action
-   *     failed because {@link Options#maxHold} interrupted it
+   * @throws LeaseLostException if the lease was lost before the action started, or the action threw
+   *     an exception such as {@code InterruptedException} because {@link Options#maxHold}
+   *     interrupted it
    * @throws InProgressException if another call is still running the action after {@link
    *     Options#waitUpTo}
    * @throws NoResultException if the action has already completed, but its result is unavailable

@@ -279,9 +279,8 @@ public final class TenureBuilder {
   }
 
   /**
-   * Adds a metrics listener that is warned if a call succeeds, but duplicates will not get its
-   * result as it was returned, for example because serialization changes it. The listener must not
-   * block.
+   * Adds a metrics listener that receives each {@link ResultWarning}, for example when a call
+   * succeeds, but duplicates will get its result as other Java types. The listener must not block.
    */
   public TenureBuilder resultListener(Consumer<ResultWarning> listener) {
     resultListeners.add(requireNonNull(listener, "listener"));
@@ -312,8 +311,8 @@ public final class TenureBuilder {
   /**
    * Creates the client. No connection is opened until the first call.
    *
-   * @throws InvalidArgumentException if there are no endpoints, or a setting or a {@code TENURE_*}
-   *     environment variable is invalid
+   * @throws InvalidArgumentException if there are no endpoints, or an endpoint, the region or a
+   *     {@code TENURE_*} environment variable is invalid
    */
   public Tenure build() {
     return new Tenure(new Cluster(this));

@@ -30,9 +30,9 @@ import tenure.internal.spring.WatchedManagers;
 
 /**
  * The bean post-processor that makes {@link Idempotent} work, by proxying the beans that have such
- * methods. The starter registers it. Its interceptor runs inside all other advice, so security
- * checks also apply to duplicates, and the method's {@code @Transactional} transaction is already
- * open.
+ * methods. The starter registers it. Its interceptor runs inside Spring's security and transaction
+ * advice, so security checks also apply to duplicates, and the method's {@code @Transactional}
+ * transaction is already open.
  */
 @SuppressWarnings(
     "serial") // Spring's base class is serializable, and no post-processor is serialized.

@@ -12,7 +12,7 @@ import tenure.Name;
  * method returns a changed copy.
  *
  * <p>Each command in a batch counts as a request. Losing or delaying one command affects its whole
- * batch. No fault affects a multi-record command, such as {@code acquireAll}.
+ * batch. No fault affects {@code holders}, or a multi-record command such as {@code acquireAll}.
  */
 public final class Fault {
   final Map<String, Object> body;

@@ -26,9 +26,11 @@ import tenure.InvalidArgumentException;
  * that a retry may fix, such as a lost lease or a denied permission, are redelivered too. All other
  * errors still go to the container's own error handler.
  *
- * <p>The starter applies this to each {@code @KafkaListener} that exists at startup. A listener
- * that is asynchronous or has {@code asyncAcks} is protected only if it is a {@code @KafkaListener}
- * without a container transaction.
+ * <p>The starter applies this to each {@code @KafkaListener} that exists at startup, except share
+ * consumers. A listener that returns a future or a {@code Mono}, or has {@code asyncAcks}, is
+ * protected only if it is a {@code @KafkaListener} without a container transaction. An
+ * {@code @Async} listener that returns {@code void} is not protected. Neither is a batch that
+ * Spring's error handler is already retrying after another exception.
  */
 public final class KafkaRedelivery {
   private static final Log LOG = LogFactory.getLog(KafkaRedelivery.class);
