@@ -10,6 +10,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -26,6 +27,7 @@ import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.core.ConsumerFactory;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
+import org.springframework.kafka.listener.BatchListenerFailedException;
 import org.springframework.kafka.listener.BatchMessageListener;
 import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.DefaultErrorHandler;
@@ -154,16 +156,25 @@ final class KafkaTest {
   }
 
   @ParameterizedTest
-  @ValueSource(strings = {"retained", "batch", "batch-retained", "transaction"})
+  @ValueSource(strings = {"retained", "batch", "batch-retained", "batch-failed", "transaction"})
   void theOffsetStaysInEachKindOfContainer(String kind) {
     broker.addTopics(kind);
     ContainerProperties properties = new ContainerProperties(kind);
     properties.setGroupId(kind);
     properties.setPollTimeout(50);
+    var failsOnce = new AtomicBoolean(kind.contains("failed"));
+    BatchMessageListener<String, String> batches =
+        records -> {
+          for (var record : records) {
+            if (record.value().equals("held") && failsOnce.getAndSet(false)) {
+              // After any other exception, Spring retries without asking the error handler again.
+              throw new BatchListenerFailedException("failed", new IllegalStateException(), record);
+            }
+            mails.confirm(record);
+          }
+        };
     properties.setMessageListener(
-        kind.contains("batch")
-            ? (BatchMessageListener<String, String>) records -> records.forEach(mails::confirm)
-            : (MessageListener<String, String>) mails::confirm);
+        kind.contains("batch") ? batches : (MessageListener<String, String>) mails::confirm);
     var producers = transactional(kind);
     if (kind.contains("transaction")) {
       properties.setKafkaAwareTransactionManager(synchronizing(producers));
