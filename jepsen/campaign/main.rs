@@ -1,7 +1,7 @@
 //! `jepsen/run`: runs a cluster of real processes with load and faults, checks the history, and
 //! prints a verdict.
 //!
-//! `docs/internals/fault-testing.md` describes the faults, the verdicts, and what is not tested.
+//! `docs/internals/fault-testing.md` describes the faults, and `jepsen/README.md` the verdicts.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

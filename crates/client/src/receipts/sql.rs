@@ -1,4 +1,5 @@
-//! The statements on `tenure_receipts`. `docs/internals/receipts.md` explains them.
+//! The statements on `tenure_receipts`. The clients in other languages follow the same design.
+//! `docs/internals/receipts.md` has the protocol.
 
 /// The SQL statements that create the table `tenure_receipts` in PostgreSQL. Put them in a
 /// migration: the client never runs them.
@@ -22,7 +23,8 @@ pub(super) mod postgres {
     pub(crate) const LIMIT_WAIT: &str = "\
 WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout)
 SELECT timeout, set_config('lock_timeout', CAST($1 AS text), true) AS limited FROM previous";
-    /// Restores the previous limit, so that the wait does not apply to the body.
+    /// Restores the previous limit, so that the wait does not apply to the body. Also returns the
+    /// table's qualified name for the later statements, in case the body changes `search_path`.
     pub(crate) const CLAIM: &str = "\
 WITH claim AS (
   INSERT INTO tenure_receipts (scope, key, step, fingerprint, attempt, written_at)
@@ -34,6 +36,12 @@ SELECT CAST(inserted AS text) AS claimed,
   (pg_identify_object(CAST('pg_class' AS regclass), CAST(CAST($6 AS text) AS regclass), 0)).identity AS receipts,
   set_config('lock_timeout', CAST($7 AS text), true) AS restored
 FROM (SELECT count(*) AS inserted FROM claim) AS counted";
+    /// Has succeeded if it returns the call's own `attempt`. An `UPDATE` could take predicate locks on a
+    /// whole page or table, so that unrelated keys abort each other under SERIALIZABLE.
+    ///
+    /// The upsert must not insert a row if the body has rolled the claim back. So the setting
+    /// `tenure.claims`, which a rollback restores, lists the last 100 claims. The row is read only if
+    /// its attempt is missing there.
     pub(crate) const STORE: &str = "\
 WITH own AS (SELECT CAST($1 AS text) AS scope, CAST($2 AS text) AS key, CAST($3 AS text) AS step, CAST($4 AS text) AS attempt)
 INSERT INTO tenure_receipts AS r (scope, key, step, attempt, result, result_type, result_attributes, written_at)
@@ -48,6 +56,7 @@ RETURNING attempt,
     pub(crate) const READ: &str = "\
 SELECT fingerprint, attempt, encode(result, 'hex') AS result, result_type, result_attributes FROM tenure_receipts
 WHERE scope = CAST($1 AS text) AND key = CAST($2 AS text) AND step = CAST($3 AS text)";
+    /// Deletes by primary key, because `ctid` is not unique in a partitioned table.
     pub(crate) const SWEEP: &str = "\
 WITH due AS MATERIALIZED (
   SELECT scope, key, step FROM tenure_receipts WHERE written_at < now() - make_interval(secs => CAST(CAST($1 AS text) AS float8))
@@ -58,6 +67,9 @@ SELECT CAST(count(*) AS text) AS deleted FROM gone";
 }
 
 /// All values travel as hex, so that the connection's character set plays no part.
+///
+/// A claim or a store has succeeded if it changes one row. If the adapter reports no row count, the
+/// client reads the row and compares `attempt`.
 pub(super) mod mysql {
     pub(crate) const SCHEMA: &str = "\
 CREATE TABLE IF NOT EXISTS tenure_receipts (
@@ -74,13 +86,14 @@ CREATE TABLE IF NOT EXISTS tenure_receipts (
   INDEX tenure_receipts_written_at (written_at)
 ) ENGINE=InnoDB ROW_FORMAT=DYNAMIC;
 ";
-    /// Follows the lock timeout, which only MariaDB can set for one statement.
+    /// Follows the row and table lock timeouts, which only MariaDB can set for one statement.
     pub(crate) const CLAIM: &str = "\
 INSERT IGNORE INTO tenure_receipts (scope, `key`, step, fingerprint, attempt, written_at)
 VALUES (UNHEX(?), UNHEX(?), UNHEX(?), UNHEX(?), UNHEX(?), UTC_TIMESTAMP(6))";
     pub(crate) const STORE: &str = "\
 UPDATE tenure_receipts SET result = UNHEX(?), result_type = UNHEX(?), result_attributes = UNHEX(?)
 WHERE scope = UNHEX(?) AND `key` = UNHEX(?) AND step = UNHEX(?) AND attempt = UNHEX(?) AND result IS NULL";
+    /// Takes a shared lock, because a plain read could use a snapshot from before the other commit.
     pub(crate) const READ: &str = "\
 SELECT HEX(fingerprint) AS fingerprint, HEX(attempt) AS attempt, HEX(result) AS result, HEX(result_type) AS result_type,
   HEX(result_attributes) AS result_attributes

@@ -65,7 +65,8 @@ impl<'a> UnhealthyLeader<'a> {
         }
     }
 
-    /// Whether a voter is healthy enough to take over.
+    /// Whether a voter is healthy enough to take over. A leader that is full or damaged, or whose
+    /// reads hang, also accepts a slow voter whose delay is below an election timeout.
     fn accepts(&self, voter: &Assessment) -> bool {
         if !self.cannot_serve() {
             return voter.fitness() <= Fitness::Unknown;
