@@ -26,8 +26,9 @@ export interface At {
 
 /**
  * A result as the cluster stores it: a body, a media type and attributes. A record completed
- * without a payload has `null` instead, which differs from an empty body. A result that was too
- * large or not serializable leaves an empty body of the type `application/vnd.tenure.no-result`.
+ * without a payload has `null` instead, which differs from an empty body. A result of `once` that
+ * was too large or not serializable leaves an empty body of the type
+ * `application/vnd.tenure.no-result`.
  */
 export interface Payload {
   readonly body: Uint8Array;

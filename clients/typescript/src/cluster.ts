@@ -56,9 +56,12 @@ export interface Event {
 /** The options of a single call. */
 export interface CallOptions {
   /**
-   * The time limit for each command of the call, including its retries. It excludes the action, and
-   * queueing in the client during a burst. The call's `waitMs` is added, even in an outage. The
-   * default is the client's `timeoutMs`, which is 10 s by default.
+   * The time limit for one command of the call, such as its acquire, including retries. It excludes
+   * the action, and queueing in the client during a burst. The call's `waitMs` is added, even in an
+   * outage. The default is the client's `timeoutMs`, which is 10 s by default.
+   *
+   * If the call acquires a `Lease`, the limit does not carry over to your calls on that lease, or
+   * to ending the lease after the action throws.
    */
   readonly timeoutMs?: number | undefined;
   /**

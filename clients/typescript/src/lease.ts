@@ -154,11 +154,12 @@ export class Lease implements AsyncDisposable {
   /**
    * A signal that aborts with a {@link LeaseLost} when the lease is found lost, and before it can
    * expire on the cluster. It also aborts when you complete or release the lease. Pass it to
-   * `fetch` and other cancellable work. Under the middleware's option `fallback`, it never aborts.
+   * `fetch` and other cancellable work. For a request's own lease under the middleware's option
+   * `fallback`, it never aborts.
    *
    * A signal cannot abort while the event loop is blocked or the machine is suspended, but the next
-   * read of `lease.lost` returns an aborted signal. If a complete was refused and the lease is
-   * still held, this is a new signal.
+   * read of `lease.lost` returns an aborted signal. If the cluster refused a complete and the lease
+   * is still held, this is a new signal.
    */
   get lost(): AbortSignal {
     return this.#grant.hidesLoss === true ? new AbortController().signal : this.#beats.signal;
@@ -166,8 +167,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Throws {@link LeaseLost} if the lease is lost, or you have completed or released it. It reads
-   * the clock, so it also works in code that blocks the event loop. Under the middleware's option
-   * `fallback`, it never throws.
+   * the clock, so it also works in code that blocks the event loop. For a request's own lease under
+   * the middleware's option `fallback`, it never throws.
    */
   check(): void {
     if (this.#grant.hidesLoss === true) {
@@ -417,10 +418,10 @@ export class Lease implements AsyncDisposable {
    *
    * The record is deleted, so that a retry runs as a first attempt. If an earlier attempt may have
    * run, or the scope is manual, the lease is abandoned instead, and the next holder sees
-   * `mayHaveRun`. The option `onError` overrides these two rules. An abort, a `TimeoutError` or
-   * exceeding `maxHoldMs` abandons the lease, and a lease with a receipt is never released. After
-   * an {@link Unsure} or a {@link keep}, or if it is otherwise lost, the lease is left to expire.
-   * This method never throws.
+   * `mayHaveRun`. The option `onError` overrides these two rules. An abort or a `TimeoutError`
+   * abandons the lease, and so does exceeding `maxHoldMs` unless `onError` is "keep". A lease with
+   * a receipt is never released. After an {@link Unsure} or a {@link keep}, or if it is otherwise
+   * lost, the lease is left to expire. This method never throws.
    */
   end(error?: unknown): Promise<void> {
     return this.endAfter(causeOf(error, this.#grant.signal));

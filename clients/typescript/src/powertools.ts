@@ -89,7 +89,7 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
   /**
    * The lease of the function that runs under `makeIdempotent`: its token, `mayHaveRun` and
    * `keep()`. It is not renewed while the function runs. Read it at the start of the function,
-   * before that calls another idempotent one. Outside such a function, it is undefined.
+   * before that calls another idempotent one.
    */
   get lease(): Lease | undefined {
     return this.#invocations.running()?.state.lease;

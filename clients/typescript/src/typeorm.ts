@@ -36,7 +36,11 @@ export interface TypeormDataSource<Manager> {
   readonly options: { readonly type: string; readonly poolSize?: number; readonly extra?: unknown };
 }
 
-/** The options of `@Transactional()`, as in the TypeORM adapter of `nestjs-cls`. */
+/**
+ * The options of `@Transactional()` with {@link TypeormClsAdapter}. In a request's transaction,
+ * `isolationLevel` cannot change the level: set the middleware's option `isolation` instead. A
+ * higher level throws `ReceiptError` if that option is set, and otherwise logs a warning.
+ */
 export interface TypeormTransactionOptions {
   readonly isolationLevel?: "READ COMMITTED" | "REPEATABLE READ" | "SERIALIZABLE";
 }
@@ -95,8 +99,9 @@ export function typeormAdapter<Manager extends TypeormManager>(
  * The adapter for `ClsPluginTransactional` of `nestjs-cls`, in place of
  * `TransactionalAdapterTypeOrm`. In a deduplicated request whose middleware has the option
  * `receipt` on the same `DataSource`, `txHost.tx` is the request's transaction, and the outermost
- * `@Transactional()` is a savepoint in it. Anywhere else, `@Transactional()` uses an ordinary
- * transaction.
+ * `@Transactional()` is a savepoint in it. Inside that savepoint, the propagations `RequiresNew`
+ * and `NotSupported` leave the request's transaction, so their writes commit even if the request
+ * fails. Outside such a request, `@Transactional()` uses an ordinary transaction.
  */
 export class TypeormClsAdapter<Manager extends TypeormManager> {
   readonly connectionToken: unknown;

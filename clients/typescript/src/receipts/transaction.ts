@@ -22,8 +22,8 @@ export interface TransactionOptions {
   readonly step?: string | undefined;
   /**
    * How long to wait for another holder's open transaction on the same receipt before throwing
-   * `AlreadyInProgress`: 5 s by default. It does not limit the statements of your callback. MySQL,
-   * unlike MariaDB, uses the connection's lock timeout instead.
+   * `AlreadyInProgress`: 5 s by default. It does not limit the statements of your callback. MariaDB
+   * rounds the wait up to whole seconds, and MySQL uses the connection's lock timeout instead.
    */
   readonly waitMs?: number | undefined;
   /**
