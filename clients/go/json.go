@@ -26,7 +26,7 @@ import (
 //   - A number in an interface value comes back as a [json.Number].
 //
 // struct{} stands for no result, as nil does. It is stored as null. Decoding into a struct{}
-// ignores the stored value.
+// ignores the stored value. A value in an interface is replayed as plain JSON, without its Go type.
 var JSON Codec = jsonCodec{}
 
 const jsonType = "application/json"

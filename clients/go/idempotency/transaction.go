@@ -14,7 +14,8 @@ import (
 // result is returned. Without a lease, it is an ordinary transaction. So one handler serves
 // requests with and without a key, and runs in unit tests.
 //
-// The body must not end tx. Name each further transaction of a request with [tenure.WithStep].
+// The body must not end tx, or nest another call. Name each further transaction of a request with
+// [tenure.WithStep].
 func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...tenure.Option) (T, error) {
 	if lease := LeaseFrom(ctx); lease != nil {
 		return tenure.Transact(ctx, lease, db, body, opts...)

@@ -399,7 +399,9 @@ export class Client implements AsyncDisposable {
    * Waits until pending results are stored, or the client has stopped retrying them. Call it before
    * the process exits. With `timeoutMs`, it gives up after that time, and pending results may be
    * lost. It does not wait for running `once` actions. It cancels {@link holders} and waiting
-   * {@link lock} calls, including later ones: see the client's `closeTimeoutMs`.
+   * {@link lock} calls, including later ones: see the client's `closeTimeoutMs`. Until it resolves, a
+   * running lock function or action can still take a lock, except the action of `onceTogether`, or
+   * one that began before the client's first `lock`.
    */
   async close(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<void> {
     const { closeTimeoutMs, log, recordings } = this.#cluster;

@@ -28,7 +28,7 @@ export interface FetchOptions<R = unknown> extends IdempotencyOptions<R> {
    * Set this if the wrapped function is a whole application with a router. A 307 or 308 then counts
    * as the router's redirect, and the record is deleted, unless an earlier attempt may have run. By
    * default the redirect counts as the handler's, which may have had a side effect, so the
-   * redirected request sees `mayHaveRun`.
+   * redirected request sees `mayHaveRun`, or is refused in a manual scope.
    */
   readonly hasRouter?: boolean;
 }

@@ -11,7 +11,8 @@ export interface ReadBackFailure {
   readonly scope: string;
   /**
    * Whether the result is stored anyway, so that duplicates may get different data or fail to
-   * decode it. If false, duplicates get `NoResult`.
+   * decode it. If false, duplicates get `NoResult`. A result whose decoder only changes text, such as
+   * the case of an address, is stored.
    */
   readonly stored: boolean;
   readonly error: unknown;

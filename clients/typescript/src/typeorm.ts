@@ -102,6 +102,9 @@ export function typeormAdapter<Manager extends TypeormManager>(
  * `@Transactional()` is a savepoint in it. Inside that savepoint, the propagations `RequiresNew`
  * and `NotSupported` leave the request's transaction, so their writes commit even if the request
  * fails. Outside such a request, `@Transactional()` uses an ordinary transaction.
+ *
+ * Inside `@Transactional()`, `commitTransaction()` and `rollbackTransaction()` of
+ * `txHost.tx.queryRunner` act on a savepoint.
  */
 export class TypeormClsAdapter<Manager extends TypeormManager> {
   readonly connectionToken: unknown;

@@ -1,5 +1,6 @@
 //! A run of `--quorum-loss`: after the leader has lost its majority, a healthy majority must commit again
-//! within a bound.
+//! within a bound. Either the only remaining link stalls for 1 to 10 seconds, or the leader of five voters
+//! reaches only one of them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

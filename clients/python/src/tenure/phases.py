@@ -1,7 +1,7 @@
 """The state of a lease, and the one pure function that changes it.
 
 The names are those of docs/use/lease-endings.md. :class:`tenure.holding.Holding` applies the events
-and does the I/O.
+and does the I/O. Other modules use its methods, and assign none of its fields.
 """
 
 from __future__ import annotations

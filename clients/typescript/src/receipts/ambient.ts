@@ -31,6 +31,9 @@ const ordinary = new Context<readonly Open[]>();
  * `receipt`, and the request is deduplicated. Otherwise `body` gets an ordinary transaction, which
  * commits before this resolves. Either way, an error rolls back what `body` wrote, and a nested
  * call with the same `db` becomes a savepoint.
+ *
+ * After the request's transaction has committed a success, a later call gets an ordinary
+ * transaction. After a rollback the call fails, because the request may run again.
  */
 export function withTransaction<T, Tx>(
   db: ReceiptAdapter<Tx>,

@@ -1,4 +1,4 @@
-/** The statements for MySQL and MariaDB. `docs/internals/receipts.md` explains them. */
+/** The statements for MySQL and MariaDB. `crates/client/src/receipts/sql.rs` explains them. */
 
 import {
   type Columns,

@@ -1,4 +1,4 @@
-/** The statements for PostgreSQL. `docs/internals/receipts.md` explains them. */
+/** The statements for PostgreSQL. `crates/client/src/receipts/sql.rs` explains them. */
 
 import type { Columns, Failure, Query, Row, Statements } from "./dialect.js";
 

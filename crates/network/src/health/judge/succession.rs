@@ -76,7 +76,8 @@ impl<'a> UnhealthyLeader<'a> {
     }
 
     /// A slow log or link delays every majority that it is part of, whoever leads. So the successor
-    /// needs a majority without this leader.
+    /// needs a majority without this leader. If the leader cannot serve, the voters that only the successor
+    /// reaches count toward that majority.
     fn transfer_helps(&self, successor: u64) -> bool {
         let regained = if self.cannot_serve() { self.regained_by(successor) } else { 0 };
         self.can_only_follow() || self.verdict.is_majority(self.better_voters().count() + regained)

@@ -9,7 +9,8 @@ import tenure.TenureException;
 
 /**
  * A ShedLock lock that is held in Tenure, and has a fencing token. Extending the lock keeps its
- * token, and never shortens its current lease, which lasts at most a day.
+ * token, and never shortens its current lease, which lasts at most a day. Extending does not revive
+ * an expired lock. In an outage, unlocking is retried in the background.
  */
 public final class TenureLock extends AbstractSimpleLock {
   private final Holding holding;

@@ -9,7 +9,10 @@ import java.util.Optional;
 import java.util.regex.Matcher;
 import tenure.InvalidArgumentException;
 
-/** The statements of docs/internals/receipts.md, in one dialect. Each call has its own instance. */
+/**
+ * The statements of crates/client/src/receipts/sql.rs, in one dialect. Each call has its own
+ * instance.
+ */
 public abstract sealed class ReceiptTable permits PostgresqlTable, MysqlTable {
   /** The SQLSTATE of a rollback to a savepoint that no longer exists. */
   public static final String NO_SAVEPOINT = "3B001";
