@@ -85,6 +85,47 @@ async function mysqlCopy(): Promise<string> {
   return "tenure_migration";
 }
 
+test("a transaction can be joined again from inside that of another database", async () => {
+  const [first, second] = [LIBRARIES.pg.db, { ...LIBRARIES.pg.db }];
+  for (const key of [newAttempt(), ""]) {
+    const name = newAttempt();
+    const write = (tx: unknown) => LIBRARIES.pg.insert(tx, name);
+    const inSecond = async () => {
+      let isSettled = false;
+      const joined = withTransaction(first, write).finally(() => (isSettled = true));
+      await Promise.all([joined, until(() => isSettled)]);
+      const undone = withTransaction(first, async (tx) => {
+        await write(tx);
+        throw new RangeError();
+      });
+      await assert.rejects(undone, RangeError);
+    };
+    const handle = () => withTransaction(first, () => withTransaction(second, inSecond));
+    assert.equal(await post(first, key, handle), 200);
+    assert.equal(await LIBRARIES.pg.rows(name), 1);
+  }
+});
+
+test("another database's transaction can outlive the savepoint that began it", async () => {
+  const [first, second] = [LIBRARIES.pg.db, { ...LIBRARIES.pg.db }];
+  const name = newAttempt();
+  await withTransaction(first, async (tx) => {
+    let phase = "starting";
+    let later: Promise<void> | undefined;
+    await withTransaction(first, async () => {
+      later = withTransaction(second, async () => {
+        phase = "begun";
+        await until(() => phase === "released");
+        await LIBRARIES.pg.insert(tx, name);
+      });
+      await until(() => phase === "begun");
+    });
+    phase = "released";
+    await later;
+  });
+  assert.equal(await LIBRARIES.pg.rows(name), 1);
+});
+
 test("work after a response is ordinary work, unless the request was rolled back", async () => {
   const { db } = LIBRARIES.pg;
   for (const fails of [false, true]) {

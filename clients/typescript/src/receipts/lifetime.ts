@@ -75,7 +75,8 @@ class Span {
   }
 }
 
-const spans = new Context<Span>();
+/** The savepoints around the running code, in any transaction, the innermost first. */
+const spans = new Context<readonly Span[]>();
 /** Set inside a serialized query, because a library's hook may send another query from there. */
 const sending = new Context<object>();
 
@@ -102,8 +103,10 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
 
   /** The savepoint that the running code is in, or else the whole transaction. */
   get span(): Span {
-    const { current } = spans;
-    return current?.lifetime === this ? current : this.#root;
+    // Work in another transaction may outlive the savepoint that began it.
+    const isOwn = (span: Span, index: number) =>
+      span.lifetime === this && (index === 0 || !span.hasEnded);
+    return spans.current?.find(isOwn) ?? this.#root;
   }
 
   get hasEnded(): boolean {
@@ -263,7 +266,8 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     await Promise.allSettled(parent.pending);
     await send("SAVEPOINT");
     try {
-      await spans.run(span, () => span.cover(work));
+      const around = (spans.current ?? []).filter(({ hasEnded }) => !hasEnded);
+      await spans.run([span, ...around], () => span.cover(work));
     } catch (error) {
       span.isRolledBack = true;
       const isUndone = await send("ROLLBACK TO SAVEPOINT").then(
