@@ -175,7 +175,8 @@ class Completed:
     scope's ``--max-result-size`` is not kept."""
 
     token: int
-    """The fencing token that completed the record."""
+    """The caller's own fencing token, echoed from the request. If another holder has completed the
+    record, the complete fails with :class:`LeaseLost` instead."""
     completed_ms: int
     """When the record was completed, in milliseconds of cluster time."""
     expires_ms: int
@@ -207,6 +208,7 @@ class Extended:
     """The response to a successful extend (a heartbeat): the caller still holds the lease."""
 
     token: int
+    """The caller's own fencing token, echoed from the request."""
     lease_until_ms: int
     """When the lease now expires, in milliseconds of cluster time. An extend never shortens a
     lease."""
@@ -364,7 +366,8 @@ class ClusterStatus:
     snapshot_index: int | None
     clock_ms: int
     """The cluster time of the last log entry that the responding node has applied, in milliseconds.
-    It does not advance between entries."""
+    It advances only with a new entry, which an idle leader writes about every 2 seconds by
+    default."""
 
 
 AcquireOutcome = Union[Acquired, Replay, InProgress]

@@ -96,19 +96,21 @@ class Cluster:
         return _process_name(os.getpid()) if self.name is None else self.name
 
     def current_credential(self) -> str | None:
-        """The credential for the next request."""
+        """Internal: returns the credential for the next request, or None if the client has none. A
+        credential file is reread periodically."""
         file = self.route.credential_file
         return self.credential if file is None else file.get()
 
     def current_tls(self) -> ssl.SSLContext:
-        """The TLS settings for the next connection."""
+        """Internal: returns the TLS settings for the next connection. A CA file is reread on each
+        call."""
         if self.ca_file is not None:
             return self.ca_file.get()
         return self.tls or ssl.create_default_context()
 
     def limits(self, timeout: Duration | None, wait: Duration = 0.0) -> Limits:
-        """Returns the time limits of a call: ``wait`` for another holder, plus ``timeout``, which
-        is the client's if it is None."""
+        """Internal: returns the time limits of a call: ``wait`` for another holder, plus
+        ``timeout``, which is the client's if it is None."""
         whole = self.timeout if timeout is None else seconds(timeout, "timeout")
         waits = seconds(wait, "wait")
         if waits > WAIT_MAX:
@@ -116,27 +118,31 @@ class Cluster:
         return Limits(whole, self.send_timeout, waits, queues=timeout is None)
 
     def watch(self, operation: str, scope: str, key: str) -> Watch:
-        """Begins the span of a ``once`` or a ``lock``, if the client is instrumented."""
+        """Internal: begins the span of a ``once`` or a ``lock``, if the client is instrumented.
+        Returns a context manager that ends the span on exit."""
         return UNWATCHED if self.telemetry is None else self.telemetry.call(operation, scope, key)
 
     def warn_once(self, warning: str) -> None:
-        """Logs a warning about how the program uses this client, once per distinct text."""
+        """Internal: logs a warning about how the program uses this client, once per distinct
+        text."""
         if warning not in self._warned:
             self._warned.add(warning)
             log.warning("%s", warning)
 
     def read_back_failed(self, scope: str, error: Exception) -> None:
-        """Logs and counts a result that cannot be decoded back to the value that was encoded."""
+        """Internal: logs and counts a result that cannot be decoded back to the value that was
+        encoded."""
         self.read_back_failures += 1
         log.warning("an action in %s has run, but %s: check its return type", scope, error)
 
     def not_kept(self, scope: str, size: object, limit: object) -> None:
-        """Logs a result that exceeds the cluster's maximum result size."""
+        """Internal: logs a result that exceeds the cluster's maximum result size."""
         what = "a result in %s was not kept: it has %s bytes, and the limit is %s"
         log.warning(what, scope, size, limit)
 
     def happened(self, what: Happened, scope: str, seconds: float = 0.0) -> None:
-        """Passes an event to the observer. Its errors are only logged."""
+        """Internal: passes an event to the observer, whose errors are only logged. ``seconds`` is
+        the time spent acquiring, for a "waited" event."""
         if self.observer is None:
             return
         try:

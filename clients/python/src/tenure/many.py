@@ -95,7 +95,8 @@ def _is_done(outcome: ItemOutcome[Any]) -> bool:
 
 class Outcomes(Sequence[ItemOutcome[T]], Generic[T]):
     """What ``once_many`` returns: a sequence with one outcome for each item, in the order of the
-    items. ``committable`` says how far a queue consumer may commit its offset."""
+    items. ``committable`` is the number of leading items that are done: a queue consumer may commit
+    its offset past those items."""
 
     def __init__(self, outcomes: list[ItemOutcome[T]]) -> None:
         self._outcomes = outcomes

@@ -81,9 +81,9 @@ class Options:
     on_error: Ending | None
     max_hold: float = math.inf
     hides_attempt: bool = False
-    """Whether the client withdraws an acquire whose outcome is unknown, instead of reporting its
-    attempt ID in :class:`OutcomeUnknown`. A middleware sets this option, because the application
-    never sees that error, and so cannot resume the attempt."""
+    """Internal: whether the client withdraws an acquire whose outcome is unknown, instead of
+    reporting its attempt ID in :class:`OutcomeUnknown`. Tenure's middleware always sets this field,
+    because the application never sees that error, and so cannot resume the attempt."""
     join: bool | None = None
     return_early: bool = False
 

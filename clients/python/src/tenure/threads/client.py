@@ -422,7 +422,8 @@ class Client(Settings):
         an exception leaves the lock for an operator. After ``keep`` or :class:`Unsure`, the lock is
         left to expire. Unless the block raises its own exception, the exit raises
         :class:`LeaseLost` if the lock was lost. After ``max_hold`` seconds (no limit by default),
-        the lock counts as lost and its heartbeats stop, even if the block is still running.
+        the lock counts as lost and its heartbeats stop, even if the block is still running. When
+        the lock is lost, the asyncio client cancels the block. A thread is not interrupted.
 
         A ``limit`` from 2 to 256 makes the lock a semaphore with that many holders. ``lease`` is
         how long a crashed holder blocks the lock (30 seconds by default). ``holder`` is the display
