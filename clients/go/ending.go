@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// An Ending is a way in which a lease ends without a result.
+// An Ending is a way in which a lease ends without a result: [Release], [Abandon] or [Keep].
 type Ending string
 
 const (

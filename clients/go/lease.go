@@ -16,6 +16,9 @@ import (
 
 // A Lease is this process's exclusive claim on one or several records. It sends heartbeats until it
 // ends. Its methods are safe for concurrent use.
+//
+// You must end a lease from [Client.Lease] or [Client.LeaseAll]. Calls that pass a lease to your
+// function, such as [Once], end it for you, and so does the middleware.
 type Lease struct {
 	client  *Client
 	records wire.Command
@@ -258,8 +261,9 @@ func outliving(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 // Close ends the lease as if its action had failed (see [Lease.End]), which usually releases it. It
-// does nothing if the lease was already completed or released, so it is safe to defer. It always
-// returns nil.
+// does nothing if the lease was already completed or released, so it is safe to defer after
+// [Client.Lease] or [Client.LeaseAll]. Do not call it in the action of [Once], which still needs
+// the lease to store the result. Close always returns nil.
 func (l *Lease) Close() error {
 	l.End(errFailed)
 	return nil

@@ -45,9 +45,10 @@ var fingerprintForm = regexp.MustCompile(`^[0-9A-Fa-f]{16,128}$`)
 // seconds, and MySQL uses the connection's lock timeout instead. The transaction is rolled back if
 // body returns an error or panics, or if ctx ends.
 //
-// Transact does not complete the record. After [ErrFingerprintMismatch], [ErrInProgress] or a
-// commit whose outcome is unknown, the record cannot be completed until a retry succeeds, even if
-// the action ignores the error: see [Lease.ReceiptErr].
+// Transact does not complete the record: [Once] or the middleware does that afterwards. With
+// [Client.Lease] or [Client.Hold], call [Lease.Complete] yourself. After [ErrFingerprintMismatch],
+// [ErrInProgress] or a commit whose outcome is unknown, the record cannot be completed until a
+// retry succeeds, even if the action ignores the error: see [Lease.ReceiptErr].
 func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
 	var none T
 	switch {

@@ -246,11 +246,13 @@ func LeaseFrom(ctx context.Context) *tenure.Lease {
 // its deadline, except with [Options.IgnoreDeadline], and behind an [http.TimeoutHandler], which
 // answers the client by itself.
 //
-// For echo and gin, use their adapters. As their middleware, Wrap does not store the errors that they
-// render. In gin it cannot see them, so it abandons the lease of any handler that writes nothing.
-// Under echo.WrapMiddleware, the retry after any error sees MayHaveRun, and a stream that ends with an
-// error is stored as if it were complete. An empty 200 is stored once echo has rendered nothing for
-// 2 s after the request's context has ended, unless that context ended before the handler returned.
+// For echo and gin, use their adapters. As their middleware, Wrap does not store the errors that
+// they render. In gin it cannot see them, so it abandons the lease of any handler that writes
+// nothing. Under echo.WrapMiddleware, the retry after any error sees MayHaveRun, and a stream that
+// ends with an error is stored as if it were complete. If an echo handler writes nothing, Wrap
+// holds its lease until 2 s after the request's context has ended, in case echo still renders an
+// error. If echo does not, Wrap stores an empty 200 for retries. Nothing is stored if that context
+// ended before the handler returned.
 func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	serve := func(w http.ResponseWriter, r *http.Request) error {
 		next.ServeHTTP(w, r)

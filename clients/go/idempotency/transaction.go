@@ -80,7 +80,8 @@ func (tx *Tx) Commit() error {
 	return tx.send("SAVEPOINT")
 }
 
-// Rollback undoes the writes since the start of the body, or since the last [Tx.Commit].
+// Rollback undoes the writes since the start of the body, or since the last [Tx.Commit]. The
+// transaction stays open: if the body then returns no error, the receipt is still committed.
 func (tx *Tx) Rollback() error { return tx.send("ROLLBACK TO SAVEPOINT") }
 
 func (tx *Tx) send(verb string) error {

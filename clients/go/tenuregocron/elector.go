@@ -29,8 +29,8 @@ func NewElector(client *tenure.Client, scope, key string, opts ...Option) *Elect
 	return &Elector{client: client, scope: scope, key: key, attempt: tenure.NewAttempt(), options: newOptions(opts), turn: make(chan struct{}, 1)}
 }
 
-// IsLeader returns nil if this instance is the leader, or can become the leader now. If another
-// instance is the leader, the error matches [ErrTaken].
+// IsLeader acquires the leadership if it is free, and returns nil if this instance is the leader.
+// If another instance is the leader, the error matches [ErrTaken].
 func (e *Elector) IsLeader(ctx context.Context) error {
 	if e.Lease() != nil {
 		return nil

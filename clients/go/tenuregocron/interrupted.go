@@ -6,10 +6,10 @@ import (
 )
 
 // Interrupted marks the current run of a job as unfinished. Call it from a job that stops early.
-// The run is then not recorded as complete. The next run sees MayHaveRun if the two runs start less
-// than one day plus two gaps apart (see [NewLocker]), or one day plus two periods with
-// [WithPeriod]. Without this call or [Locker.Task], a run that stops early can be recorded as
-// complete.
+// The run is then not recorded as complete. The next run sees MayHaveRun if it starts within one
+// day plus two gaps of this run's start, or one day plus two periods with [WithPeriod]. The gap is
+// the minimum time between starts that you pass to [NewLocker]. Without this call or [Locker.Task],
+// a run that stops early can be recorded as complete.
 func (l *Locker) Interrupted(job string) {
 	if lease := l.Lease(job); lease != nil {
 		l.finished.Store(lease, false)

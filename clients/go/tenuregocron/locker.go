@@ -135,9 +135,9 @@ func NewLocker(client *tenure.Client, scope string, gap time.Duration, opts ...O
 // the instance that claims the tick instead waits for a run of an earlier period, and fails with
 // [ErrSkipped] if the current period ends first.
 //
-// After a slow call or an outage, the previous run's record can outlast its gap. Lock then waits
-// for that record to expire, for up to one gap or the rest of the period, so that the run is not
-// skipped on every instance.
+// After a slow call or an outage, the previous run's record can outlast its gap, the minimum time
+// between starts that you pass to [NewLocker]. Lock then waits for that record to expire, for up to
+// one gap or the rest of the period, so that the run is not skipped on every instance.
 func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 	tick := time.Now()
 	run := &lock{locker: l, job: ctx, nextTick: tick.Add(l.gap)}

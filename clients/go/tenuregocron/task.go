@@ -12,8 +12,9 @@ import (
 //
 // If run returns nil, the run counts as finished, even during a shutdown, unless it called
 // [Locker.Interrupted]. After an error, such as ctx.Err() when StopJobs or Update has cancelled the
-// job, or after a panic, the next run sees MayHaveRun if the two runs start less than one day plus
-// two gaps apart (see [NewLocker]), or one day plus two periods with [WithPeriod].
+// job, or after a panic, the next run sees MayHaveRun if it starts within one day plus two gaps of
+// this run's start, or one day plus two periods with [WithPeriod]. The gap is the minimum time
+// between starts that you pass to [NewLocker].
 func (l *Locker) Task(job string, run func(ctx context.Context) error) gocron.Task {
 	return gocron.NewTask(func(ctx context.Context) error {
 		lease := l.Lease(job)
