@@ -301,8 +301,9 @@ public final class AsyncTenure {
 
   /**
    * Atomically gives up the leases of all the keys in {@code names}, and deletes their records. The
-   * next caller runs the action with {@code mayHaveRun()} false. {@code token} is the fencing token
-   * from {@code acquireAll}.
+   * next caller runs the action with no sign of this attempt: each entry of {@link
+   * AcquiredAll#tookOver} is empty or, for a single key, {@code mayHaveRun()} is false. {@code
+   * token} is the fencing token from {@code acquireAll}.
    */
   public CompletableFuture<Void> releaseAll(List<Name> names, long token, Options options) {
     return send(
@@ -312,9 +313,10 @@ public final class AsyncTenure {
 
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
-   * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}. Under the manual takeover policy, callers get {@link InProgress}
-   * instead, until an operator acts.
+   * The next caller takes over, and sees this holder in {@link AcquiredAll#tookOver} or, for a
+   * single key, {@code mayHaveRun()} as true. {@code token} is the fencing token from {@code
+   * acquireAll}. Under the manual takeover policy, callers get {@link InProgress} instead, until an
+   * operator acts.
    */
   public CompletableFuture<Void> abandonAll(List<Name> names, long token, Options options) {
     return send(

@@ -27,7 +27,8 @@ public final class LeaseLostException extends TenureException {
    * operator handed it over, or a renewal found it abandoned), {@code absent} (the record is gone),
    * {@code completed} (the key has a result), {@code expired} (the lease was not renewed in time,
    * or has exceeded {@code maxHold}), or {@code released} or {@code abandoned} (from {@code check},
-   * after its own holder ended it).
+   * after its own holder ended it). The client reports {@code expired} from its own clock, so
+   * another holder may already have completed the key.
    */
   public String reason() {
     return reason;

@@ -7,7 +7,8 @@ import tenure.internal.Time;
 
 /**
  * The options of one call, such as its lease length and TTL. Options are immutable: each method
- * returns a changed copy. Not every option applies to every call.
+ * returns a changed copy. A call ignores options that do not apply to it, except that {@code
+ * acquireAll} refuses {@link #waitUpTo}.
  */
 public final class Options {
   private static final Options DEFAULTS = new Options();

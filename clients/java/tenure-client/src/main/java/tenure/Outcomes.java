@@ -11,8 +11,9 @@ import java.util.List;
 public record Outcomes<T>(List<ItemOutcome<T>> items) {
   /**
    * Returns the number of consecutive items, from the start of the batch, whose status is {@code
-   * RAN} or {@code REPLAYED}. A queue consumer can commit its offset past exactly these items, and
-   * must receive the rest again.
+   * RAN} or {@code REPLAYED}. A queue consumer can acknowledge exactly these items, and must
+   * receive the rest again. In each partition, commit the offset after the last of these items; do
+   * not add the count to an offset.
    */
   public int committable() {
     return (int) items.stream().takeWhile(ItemOutcome::isDone).count();

@@ -515,8 +515,9 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Atomically gives up the leases of all the keys in {@code names}, and deletes their records. The
-   * next caller runs the action with {@code mayHaveRun()} false. {@code token} is the fencing token
-   * from {@code acquireAll}.
+   * next caller runs the action with no sign of this attempt: each entry of {@link
+   * AcquiredAll#tookOver} is empty or, for a single key, {@code mayHaveRun()} is false. {@code
+   * token} is the fencing token from {@code acquireAll}.
    */
   public void releaseAll(List<Name> names, long token, Options options) {
     write(
@@ -526,8 +527,9 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Atomically gives up the leases of all the keys in {@code names}, and deletes their records. The
-   * next caller runs the action with {@code mayHaveRun()} false. {@code token} is the fencing token
-   * from {@code acquireAll}.
+   * next caller runs the action with no sign of this attempt: each entry of {@link
+   * AcquiredAll#tookOver} is empty or, for a single key, {@code mayHaveRun()} is false. {@code
+   * token} is the fencing token from {@code acquireAll}.
    */
   public void releaseAll(List<Name> names, long token) {
     releaseAll(names, token, Options.defaults());
@@ -535,9 +537,10 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
-   * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}. Under the manual takeover policy, callers get {@link InProgress}
-   * instead, until an operator acts.
+   * The next caller takes over, and sees this holder in {@link AcquiredAll#tookOver} or, for a
+   * single key, {@code mayHaveRun()} as true. {@code token} is the fencing token from {@code
+   * acquireAll}. Under the manual takeover policy, callers get {@link InProgress} instead, until an
+   * operator acts.
    */
   public void abandonAll(List<Name> names, long token, Options options) {
     write(
@@ -547,9 +550,10 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Atomically expires the leases of all the keys in {@code names} now, but leaves their records.
-   * The next caller takes over with {@code mayHaveRun()} true. {@code token} is the fencing token
-   * from {@code acquireAll}. Under the manual takeover policy, callers get {@link InProgress}
-   * instead, until an operator acts.
+   * The next caller takes over, and sees this holder in {@link AcquiredAll#tookOver} or, for a
+   * single key, {@code mayHaveRun()} as true. {@code token} is the fencing token from {@code
+   * acquireAll}. Under the manual takeover policy, callers get {@link InProgress} instead, until an
+   * operator acts.
    */
   public void abandonAll(List<Name> names, long token) {
     abandonAll(names, token, Options.defaults());

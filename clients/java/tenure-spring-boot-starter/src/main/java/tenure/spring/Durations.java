@@ -4,7 +4,10 @@ import java.time.Duration;
 import org.springframework.boot.convert.DurationStyle;
 import tenure.InvalidArgumentException;
 
-/** Parses and validates the durations in the starter's properties and annotations. */
+/**
+ * Parses and validates the durations in the starter's properties and annotations, such as {@code
+ * 30s} or {@code PT30S}.
+ */
 public final class Durations {
   private Durations() {}
 

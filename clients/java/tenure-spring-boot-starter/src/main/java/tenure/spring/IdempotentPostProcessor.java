@@ -71,8 +71,9 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
 
   /**
    * Returns a reporting subclass in place of Spring's own JDBC or JPA transaction manager if {@link
-   * #setWatchesManagers} is on, and any other bean unchanged. This happens before a test's spy or a
-   * proxy wraps the bean.
+   * #setWatchesManagers} is on, and any other bean unchanged. The subclass reports when a
+   * transaction joins an HTTP request's receipt transaction. The replacement happens before a
+   * test's spy or a proxy wraps the bean.
    */
   @Override
   public Object postProcessBeforeInitialization(Object bean, String beanName) {

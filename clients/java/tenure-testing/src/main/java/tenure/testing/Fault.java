@@ -69,7 +69,8 @@ public final class Fault {
   /**
    * Returns a fault that makes the client lose its lease: just before the request is processed,
    * another holder, {@code test-thief}, acquires the key, whether it is free or held. A completed
-   * key is not changed.
+   * key is not changed. To test a lost lease, select {@link Operation#EXTEND} or {@link
+   * Operation#COMPLETE} with {@link #on(Operation)}: an acquire only finds the key in progress.
    */
   public static Fault steal() {
     return of("steal");

@@ -469,8 +469,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     /**
      * Sets the function that identifies a request's user. Each user has separate idempotency keys,
      * so nobody gets another user's response. The function returns a string, an integer, a UUID or
-     * a {@link java.security.Principal}, or null for an anonymous request. The default is {@link
-     * HttpServletRequest#getUserPrincipal}, which Spring Security supplies.
+     * a {@link java.security.Principal}, or null for an anonymous request, which is refused unless
+     * {@link #allowAnonymous} is set. The default is {@link HttpServletRequest#getUserPrincipal},
+     * which Spring Security supplies.
      */
     public Builder principal(Function<HttpServletRequest, ?> ofRequest) {
       principal = requireNonNull(ofRequest);
