@@ -148,8 +148,8 @@ impl Client {
     }
 
     /// Closes the client permanently: refuses new locks, leases and actions, except inside a
-    /// running block or action. Blocks as [`Client::close`] does. See
-    /// [`Client::shutdown`](crate::Client::shutdown).
+    /// running block or action. Blocks until pending results are recorded or given up, as
+    /// [`Client::close`] does. See [`Client::shutdown`](crate::Client::shutdown).
     pub fn shutdown(&self) {
         self.runtime.block_on(self.client.shutdown());
     }
@@ -405,7 +405,8 @@ impl LeaseRequest {
 }
 
 /// The guard of a held record. It sends heartbeats. A dropped guard ends its lease in the
-/// background, so call [`Client::close`] before the program exits. See [`crate::Lease`].
+/// background, so call [`Client::close`] before the program exits. By default a drop counts as
+/// [`Cause::Failed`], which normally releases the lease. See [`crate::Lease`].
 #[derive(Debug)]
 pub struct Lease {
     lease: crate::Lease,

@@ -134,7 +134,8 @@ impl ClientBuilder {
     }
 
     /// How long [`Client::close`] waits in total for running lock blocks, and for cancelled
-    /// acquires to be withdrawn: 3 s by default.
+    /// acquires to be withdrawn: 3 s by default. It does not limit the wait for pending results:
+    /// see [`ClientBuilder::record_for`].
     pub fn close_timeout(mut self, timeout: Duration) -> Self {
         self.config.close_timeout = timeout;
         self

@@ -16,7 +16,8 @@ use tracing::{debug, info, warn};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// An action has run, and its record is complete, with or without a stored result.
+    /// An action has run, and its record is complete, with or without a stored result. An action
+    /// that fails is not reported.
     Ran,
     /// A duplicate found its key completed, and did not run the action. This is reported even if
     /// the stored result is missing or cannot be decoded.

@@ -126,7 +126,7 @@ impl Lock {
     /// # Errors
     /// [`LockError`]. The block's own error wins over a lost lock.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// A waiter leaves the queue, and a grant that is on its way is withdrawn. A running block is
     /// dropped, and the lock ends in the background as after an error. If a task or a thread still has
     /// a [`LeaseHandle`] of the lock, the lease runs out instead.

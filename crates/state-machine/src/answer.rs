@@ -258,7 +258,7 @@ pub struct Replay {
 /// When a record was completed, and until when it is kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Completion {
-    /// The token that completed it.
+    /// The fencing token that the request passed, never another holder's token.
     pub token: Token,
     /// When the record was completed, in milliseconds of cluster time.
     pub completed_ms: u64,

@@ -45,8 +45,9 @@ const WITHDRAWALS: usize = 256;
 /// Longest timeout and longest wait of a call. For a timeout, it only prevents overflows.
 pub(crate) const CALL_MAX: Duration = Duration::from_millis(WAIT_MAX_MS);
 
-/// A client of one cluster. It is cheap to clone. Clones share connections, heartbeats and the
-/// results of concurrent [`Client::once`] calls.
+/// A client of one cluster. It is cheap to clone. Clones share connections and heartbeats. Their
+/// concurrent [`Client::once`] calls for one key share a result if the calls set
+/// [`Once::wait`](crate::Once::wait).
 #[derive(Debug, Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
@@ -143,7 +144,7 @@ impl Client {
     /// a running block or action. `close` does not wait for actions that still run, and the client
     /// can be used afterwards.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The background work continues.
     pub async fn close(&self) {
         self.shared.background.close(self.shared.close_timeout).await;
@@ -154,7 +155,7 @@ impl Client {
     /// or thread of a running block or action. Reads and low-level commands, such as
     /// [`Client::acquire`], still work.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The background work continues.
     pub async fn shutdown(&self) {
         self.shared.background.shut_down();
@@ -310,7 +311,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.
     pub async fn command(&self, command: Command, wait: Duration) -> Result<Decided, CallError> {
         let Decided { answer, at } = self.decide(command, wait).await?;
@@ -370,7 +371,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], if the batch as a whole has no answer.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.
     pub async fn batch(
         &self,
@@ -395,7 +396,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], never `Unknown`.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node.
     pub async fn get(
         &self,
@@ -417,7 +418,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], never `Unknown`.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node.
     pub async fn wait(&self, name: &Name, wait: Duration) -> Result<(Waited, At), CallError> {
         let ask = |left| Ask::Wait { name: name.clone(), timeout_ms: millis(left) };
@@ -435,7 +436,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], never `Unknown`.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node.
     pub async fn list(&self, page: List) -> Result<(Vec<Listed>, Option<String>, At), CallError> {
         let ask = |_| Ask::List(page.clone());
@@ -454,7 +455,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], never `Unknown`. Nodes of an older build refuse this.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node.
     pub async fn records(
         &self,
@@ -475,7 +476,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], never `Unknown`.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node.
     pub async fn grants(&self) -> Result<Option<Grants>, CallError> {
         match self.deliver(|_| Ask::Grants, Repeat::Read, Duration::ZERO).await?.reply {
@@ -497,7 +498,7 @@ impl Client {
     /// [`CallError`], which tells whether the command may have committed. Nodes of an older build
     /// refuse this.
     ///
-    /// # Dropping
+    /// # Dropping the future
     ///
     /// The request is cancelled on the node. The command may still commit.
     pub async fn erase_records(&self, request: EraseRequest) -> Result<Option<Erased>, CallError> {

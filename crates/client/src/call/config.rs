@@ -58,7 +58,8 @@ pub struct Config {
     /// is set too, `credential` is used until the file is first checked.
     pub credential_file: Option<PathBuf>,
     /// How long [`Client::close`](crate::Client::close) waits in total for running lock blocks and
-    /// for cancelled acquires to be withdrawn: 3 s by default.
+    /// for cancelled acquires to be withdrawn: 3 s by default. It does not limit the wait for
+    /// pending results: see [`Config::record_for`].
     pub close_timeout: Duration,
 }
 

@@ -19,7 +19,7 @@ pub enum AcquireOutcome {
     /// The caller holds the record and can run the action. If `resumed` or `took_over` is set, the
     /// action may have run before.
     Acquired {
-        /// The fencing token.
+        /// The caller's fencing token. Pass it to complete, release, abandon or extend.
         token: Token,
         /// When the lease expires, in milliseconds of cluster time.
         lease_until_ms: u64,
@@ -147,7 +147,7 @@ pub enum AcquireAllOutcome {
     /// set, the action may have run before.
     #[non_exhaustive]
     Acquired {
-        /// The fencing token.
+        /// The caller's fencing token for all the records.
         token: Token,
         /// When the earliest of the leases expires, in milliseconds of cluster time.
         lease_until_ms: u64,
@@ -181,7 +181,7 @@ pub enum AcquireAllOutcome {
 pub enum ExtendOutcome {
     /// The lease is extended. It is never shortened.
     Extended {
-        /// The fencing token.
+        /// The fencing token that the request passed. An extend never changes the token.
         token: Token,
         /// When the lease expires, in milliseconds of cluster time.
         lease_until_ms: u64,
@@ -256,7 +256,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.
     pub async fn acquire(
         &self,
@@ -274,7 +274,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.
     pub async fn acquire_all(
         &self,
@@ -302,7 +302,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.
     pub async fn complete(&self, complete: Complete) -> Result<(CompleteOutcome, At), CallError> {
         let command = Command::Complete(complete);
@@ -340,7 +340,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.
     pub async fn release(&self, release: Release) -> Result<(ReleaseOutcome, At), CallError> {
         let command = Command::Release(release);
@@ -381,7 +381,7 @@ impl Client {
     /// [`Refusal::VersionNotFinalized`](tenure_api::Refusal) from a cluster whose version is below
     /// 5, and from a node of an older build.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.
     pub async fn abandon(&self, held: Release) -> Result<(AbandonOutcome, At), CallError> {
         let Decided { answer, at } = self.command(Command::Abandon(held), Duration::ZERO).await?;
@@ -399,7 +399,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.
     pub async fn extend(&self, extend: Extend) -> Result<(ExtendOutcome, At), CallError> {
         let command = Command::Extend(extend);
@@ -439,7 +439,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.
     pub async fn purge(&self, purge: Purge) -> Result<(PurgeOutcome, At), CallError> {
         let command = Command::Purge(purge);
@@ -480,7 +480,7 @@ impl Client {
     /// [`Refusal::VersionNotFinalized`](tenure_api::Refusal) from a cluster whose version is below
     /// 2.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.
     pub async fn erase(&self, erase: Erase) -> Result<(EraseOutcome, At), CallError> {
         let Decided { answer, at } = self.command(Command::Erase(erase), Duration::ZERO).await?;

@@ -47,7 +47,7 @@ pub struct Lease {
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdoptError {
-    /// The lease is too short or too long. Nothing was sent.
+    /// The lease is shorter than 2 ms or longer than 24 h. Nothing was sent.
     #[error("the lease is out of bounds")]
     Invalid(#[from] tenure_state_machine::Invalid),
     /// The lease is lost: the fencing token is stale.
@@ -67,7 +67,7 @@ impl Client {
     /// # Errors
     /// [`AdoptError`]. The lease may have been extended, but nothing else has changed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The lease may have been extended. The record is not released.
     pub async fn adopt(
         &self,
@@ -201,7 +201,7 @@ impl Lease {
         self.hold.held.grant.is_manual
     }
 
-    /// Returns the receipt problem, such as an uncommitted transaction, that would make
+    /// Returns the receipt problem, such as a transaction that is still open, that would make
     /// [`Lease::complete`] fail with [`CompleteError::Receipt`] now. `None` if there is no problem.
     #[must_use]
     pub fn blocked(&self) -> Option<Blocked> {
@@ -212,8 +212,8 @@ impl Lease {
     /// this process was paused. Unlike with [`LeaseHandle::lost`], calling `complete` does not
     /// itself end the wait.
     ///
-    /// # Dropping
-    /// Dropping the future changes nothing, and the method can be called again.
+    /// # Dropping the future
+    /// Nothing changes, and the method can be called again.
     pub async fn lost(&self) -> Lost {
         self.hold.held.until_lost(&*self.handle.clock).await
     }
@@ -231,7 +231,7 @@ impl Lease {
     /// # Errors
     /// [`CompleteError`].
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The client keeps trying to store the result in the background.
     pub fn complete(
         &self,
@@ -298,7 +298,7 @@ impl Lease {
     /// # Errors
     /// [`CompleteError`] of the last try.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// Once the future has been polled, the client keeps trying to store the result in the
     /// background. A future that was never polled stores nothing.
     pub async fn record(
@@ -342,7 +342,7 @@ impl Lease {
     /// # Errors
     /// [`CallError`]. Without an answer, it is retried in the background for the time of one lease.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The lease is still ended, in the background.
     pub fn end(
         self,
@@ -383,7 +383,7 @@ impl Lease {
     /// deleted, unless an earlier attempt may have run or another exception of [`Cause`] applies,
     /// such as `keep`. A failed request is not reported: at worst, the lease expires.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The lease is still ended, in the background. If the future was never polled, the cause is
     /// that of a dropped guard: see [`Lease::end_on_drop`].
     pub async fn give_up(self) {
@@ -404,7 +404,7 @@ impl Lease {
     /// # Errors
     /// [`CallError`]. Without an answer, it is retried in the background for the time of one lease.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The release continues in the background.
     pub fn release(self) -> impl Future<Output = Result<ReleaseOutcome, CallError>> + Send + use<> {
         Box::pin(self.hold.release())

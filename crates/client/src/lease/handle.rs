@@ -30,7 +30,7 @@ pub struct LeaseHandle {
 /// This enum is closed: a caller must handle each way.
 #[derive(Debug)]
 pub enum Ended<T> {
-    /// The action returned this value.
+    /// The action returned this value. [`LeaseHandle::run`] does not store the value.
     Returned(T),
     /// The action panicked. This is the panic's payload.
     Panicked(Box<dyn Any + Send>),
@@ -43,7 +43,7 @@ impl LeaseHandle {
     /// is not polled again, even if its result is ready. After a suspension of the machine, another
     /// caller may already hold the record.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The action is dropped.
     pub async fn run<R: Future>(&self, action: R) -> Ended<R::Output> {
         let mut action = pin!(action);
@@ -145,8 +145,8 @@ impl LeaseHandle {
     /// Waits until the lease is lost, or its holder ends it. The action must then stop. Another
     /// caller may already have taken over, for example after this process was paused.
     ///
-    /// # Dropping
-    /// Dropping the future changes nothing, and the method can be called again.
+    /// # Dropping the future
+    /// Nothing changes, and the method can be called again.
     pub async fn lost(&self) -> Lost {
         self.held.until_over(&*self.clock).await
     }

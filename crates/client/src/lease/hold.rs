@@ -35,8 +35,9 @@ pub enum CompleteError {
     /// the background until `record_for` has passed.
     #[error("the completion was not acknowledged")]
     Call(#[source] Box<CallError>),
-    /// A SQL transaction under this lease is not known to have committed its receipt (the row with
-    /// its result). The lease was ended without a result, and the next holder sees `may_have_run`.
+    /// A SQL transaction under this lease has an unknown outcome, or another problem with its
+    /// receipt (the row with its result): see [`Blocked`]. The lease was ended without a result,
+    /// and the next holder sees `may_have_run`.
     #[error("a receipt has not committed")]
     Receipt(#[source] Blocked),
 }

@@ -60,8 +60,8 @@ impl Holders {
     /// timeout plus up to 10 s. The last holder may be stale then, so the next call returns the
     /// current holder without a wait.
     ///
-    /// # Dropping
-    /// Dropping the future changes nothing, and the method can be called again.
+    /// # Dropping the future
+    /// Nothing changes, and the method can be called again.
     pub async fn next(&mut self) -> Result<Option<CurrentHolder>, CallError> {
         loop {
             let (wait, began) =

@@ -18,7 +18,7 @@ impl<I, P> OnceMany<I, P> {
     /// item. Completed items get their stored result, and items that another caller holds fail. An
     /// error in one item does not stop the others. A panic stops the batch, and is propagated.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// Running actions are dropped. Values that they have returned are still stored.
     pub async fn run<T, E, F, R>(self, mut action: F) -> Outcomes<T, E>
     where
@@ -57,7 +57,7 @@ impl<I, P> OnceMany<I, P> {
     /// are completed without results. If the action fails, its leases are abandoned by default: see
     /// [`OnceMany::on_error`]. If any of the leases is lost, the action's future is dropped.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// Running actions are dropped. Values that they have returned are still stored.
     pub async fn run_together<T, E, F, R>(self, action: F) -> Outcomes<T, E>
     where

@@ -73,7 +73,8 @@ pub enum OnceError<T, E> {
     NotRecorded {
         /// The value that the action returned.
         value: T,
-        /// The lease under which the action ran.
+        /// The lease under which the action ran, which may be lost. Use [`Lease::complete`] to
+        /// retry. [`Lease::release`] stops the background retries; [`Lease::abandon`] does not.
         lease: Lease,
         /// Why the result was not recorded.
         #[source]
@@ -90,10 +91,11 @@ pub enum OnceError<T, E> {
         #[source]
         source: CodecError,
     },
-    /// The action returned although one of its SQL transactions was not known to have committed its
-    /// receipt (the row with its result). The result is not stored, and the next holder sees
-    /// `may_have_run`. A fingerprint mismatch and another holder's open transaction are reported as
-    /// [`OnceError::Lease`] instead.
+    /// The action returned although one of its SQL transactions had an unknown outcome or left its
+    /// receipt (the row with its result) unfinished. The result is not stored, and the next holder
+    /// sees `may_have_run`. A fingerprint mismatch and another holder's open transaction are
+    /// reported as [`OnceError::Lease`] instead. A rollback after the callback's own error does not
+    /// cause this error.
     #[error("not recorded: a receipt has not committed")]
     Receipt(#[source] Blocked),
 }

@@ -61,7 +61,8 @@ pub enum LeaseError {
     #[error("no response to the acquire")]
     Call(#[source] Box<CallError>),
     /// The record was acquired, but the cluster responded too slowly for the lease to be used
-    /// safely.
+    /// safely. The client tries to give up the lease in the background, unless you set
+    /// [`attempt`](crate::LeaseRequest::attempt): then the lease is left to expire.
     #[error("the lease was granted too late to use, and will expire")]
     TooSlow,
     /// [`Client::shutdown`](crate::Client::shutdown) was called. Nothing was sent.

@@ -193,7 +193,7 @@ impl LeaseRequest {
     /// # Errors
     /// [`LeaseError`].
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// A waiting acquire leaves its queue. A grant that is on its way is given up in the
     /// background. But if you set [`attempt`](LeaseRequest::attempt), the lease is left to expire,
     /// because you may resume it.

@@ -81,9 +81,9 @@ impl Client {
     /// still run twice, even concurrently, for example if its holder is paused for longer than the
     /// lease: see [how to protect side effects](crate#an-effect-that-must-not-come-twice).
     ///
-    /// Concurrent calls of one client (and its clones) for the same record and fingerprint take
-    /// turns, for as long as they may wait. One of them acquires the record. If it succeeds, the
-    /// others get its result. If it fails, the next one tries.
+    /// With a wait, concurrent calls of one client (and its clones) for the same record and
+    /// fingerprint take turns, for as long as they may wait. One of them acquires the record. If it
+    /// succeeds, the others get its result. If it fails, the next one tries.
     ///
     /// ```no_run
     /// # async fn deliver(client: tenure_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -255,7 +255,7 @@ impl<P> Once<P> {
     /// # Errors
     /// [`OnceError`]. The action may have run even though the call failed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// A waiting call leaves its queue. If the action is running, it is dropped, and its lease is
     /// abandoned in the background ([`Cause::CutOff`](crate::Cause)). The lease is left to expire
     /// instead after `keep`, if a task or a thread still has a [`LeaseHandle`] of it, or if
@@ -278,7 +278,7 @@ impl<P> Once<P> {
     /// # Errors
     /// [`OnceError`]. The action may have run even though the call failed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
     pub async fn run_bytes<E, F, R>(self, action: F) -> Result<Done<Vec<u8>>, OnceError<Vec<u8>, E>>
     where
@@ -295,7 +295,7 @@ impl<P> Once<P> {
     /// # Errors
     /// [`OnceError`]. The action may have run even though the call failed.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
     pub async fn run_payload<E, F, R>(
         self,

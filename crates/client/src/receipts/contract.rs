@@ -26,9 +26,9 @@ type Checked = Result<(), Failure>;
 #[error("the adapter fails the case {case:?}: {reason}")]
 #[non_exhaustive]
 pub struct ContractError {
-    /// The name of the case.
+    /// The name of the test case that failed.
     pub case: &'static str,
-    /// What went wrong.
+    /// Why the test case failed.
     pub reason: Box<dyn Error + Send + Sync>,
 }
 

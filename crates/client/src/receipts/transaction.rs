@@ -74,7 +74,7 @@ impl LeaseHandle {
     /// commit with an unknown outcome, the action's result is not stored, even if the action
     /// ignores the error, unless a retry of this transaction succeeds.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The transaction is rolled back. If its commit was already sent, it may commit, and the lease
     /// reports [`Blocked::Unknown`].
     pub async fn transaction_with<A: Adapter, T, E>(
