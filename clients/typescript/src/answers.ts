@@ -127,6 +127,7 @@ export interface InProgress {
  */
 export interface Completed {
   readonly outcome: "completed" | "already_complete";
+  /** The caller's own fencing token, echoed from the request. */
   readonly token: number;
   readonly completedMs: number;
   readonly expiresMs: number;
@@ -151,6 +152,7 @@ export interface Abandoned {
 /** The response to a successful extend. An extend never shortens a lease. */
 export interface Extended {
   readonly outcome: "extended";
+  /** The caller's own fencing token, echoed from the request. */
   readonly token: number;
   readonly leaseUntilMs: number;
   readonly at: At;

@@ -16,7 +16,7 @@ const NEVER_MS = Number.MAX_SAFE_INTEGER;
 export type Ending = "release" | "abandon" | "keep";
 
 /**
- * Why a lease ends without a result.
+ * Why a lease ends without a result. `lease.endAfter` describes the effect of each cause.
  *
  * - "not_begun": the action never began.
  * - "failed": the action threw an error, or the client cannot tell how it ended.

@@ -65,6 +65,9 @@ export type EndOptions = Pick<CallOptions, "timeoutMs">;
  *
  * Disposal cannot tell whether the block threw. So unless you called `complete` or `release`, it
  * ends the lease as if the action had failed: see {@link end}.
+ *
+ * `once`, `onceMany`, `onceTogether` and the middleware store the result and end their leases for
+ * you. Do not complete or dispose of those leases.
  */
 export class Lease implements AsyncDisposable {
   readonly scope: string;
@@ -196,9 +199,11 @@ export class Lease implements AsyncDisposable {
    * `body` throws, the transaction is rolled back.
    *
    * `db` is an adapter, a `pg.Pool`, or a `pg` client that is not in a transaction. `body` must not
-   * commit, roll back or release `tx`. Each transaction of a lease needs its own `step`. This
-   * method does not complete the record, and some of its errors prevent completion: see
-   * {@link receiptError}.
+   * commit, roll back or release `tx`. Each transaction of a lease needs its own `step`.
+   *
+   * This method does not complete the record: `once` or the middleware does that afterwards. With
+   * `client.lease` or `client.withLease`, call {@link complete} yourself. Some transaction errors
+   * prevent completion: see {@link receiptError}.
    */
   transaction<T, Tx>(
     db: ReceiptAdapter<Tx>,
@@ -305,9 +310,10 @@ export class Lease implements AsyncDisposable {
    * The `lost` signal aborts before the result is sent.
    *
    * If the cluster does not confirm the result in time, this method throws, and the client keeps
-   * retrying in the background. If it throws because the payload is too large (`PayloadTooLarge`)
-   * or invalid, call it again with another payload. If you call {@link end} or dispose of the lease
-   * after such a refusal, the record is completed without a result, and duplicates get `NoResult`.
+   * retrying in the background. If it throws because the payload exceeds 1 MiB or a gateway's size
+   * limit (`PayloadTooLarge`), or is invalid, call it again with another payload. If you call
+   * {@link end} or dispose of the lease after such a refusal, the record is completed without a
+   * result, and duplicates get `NoResult`.
    */
   async complete(
     payload: Payload | null = null,
@@ -414,7 +420,7 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Ends a lease that was neither completed nor released, because its action failed. `error` is the
-   * action's error, if you have it.
+   * action's error, if you have it. `once` and `withLease` call this method for you.
    *
    * The record is deleted, so that a retry runs as a first attempt. If an earlier attempt may have
    * run, or the scope is manual, the lease is abandoned instead, and the next holder sees
@@ -431,6 +437,10 @@ export class Lease implements AsyncDisposable {
    * Ends the lease without a result, like {@link end}, but takes a {@link Cause} instead of an
    * error. The cause and the state of the lease decide whether it is released, abandoned or left to
    * expire. It does nothing if the lease has already ended.
+   *
+   * Normally "left" releases the lease, "cut_off" abandons it, and "unsure" lets it expire.
+   * "not_begun" releases it, or abandons it if an earlier attempt may have run. "failed" acts as an
+   * ordinary error does in {@link end}.
    */
   async endAfter(cause: Cause): Promise<void> {
     if (this.#hasEnded) {

@@ -113,7 +113,8 @@ export function schema(dialect = "postgresql", options: AdapterOptions = {}): st
 
 /**
  * Deletes the receipts (the rows that record committed transactions) that are older than
- * `olderThanMs`, and returns how many it deleted.
+ * `olderThanMs`, and returns how many it deleted. A key runs again once its receipt is deleted and
+ * its record's TTL has ended.
  */
 export async function sweep(db: Db, options: SweepOptions): Promise<number> {
   const { batch = SWEEP_BATCH, olderThanMs } = options;

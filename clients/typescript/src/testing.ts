@@ -165,7 +165,7 @@ export class TestCluster implements AsyncDisposable {
     this.rpcEndpoints = nodes.flatMap((node) => node.rpc ?? []);
   }
 
-  /** Creates a client that connects to this cluster. */
+  /** Creates a client that connects to this cluster. {@link stop} closes the client. */
   client(options: ClientOptions = {}): Client {
     // A CA or a credential in the environment is for another cluster.
     const client = new Client(this.endpoints, { ca: "", credential: "", ...options });
@@ -229,7 +229,7 @@ export class TestCluster implements AsyncDisposable {
 
   /**
    * Removes all request faults, including those of other tests that share the cluster. It does not
-   * end a leader fault, such as {@link crashLeader}.
+   * affect a leader fault, such as {@link crashLeader}, which ends by itself after its duration.
    */
   async clearFaults(): Promise<void> {
     await this.call("DELETE", "faults");

@@ -47,7 +47,10 @@ export interface ReceiptAdapter<Tx = unknown> {
    * show that they send no query, such as `isCompleted`, `off` and `escape`.
    */
   guardQueries?(tx: Tx, guard: QueryGuard): Tx | undefined;
-  /** Describes the connection pool, whose size sets the middleware's default `transactionLimit`. */
+  /**
+   * Describes the connection pool. The middleware's default `transactionLimit` is the pool's size
+   * minus one, and at least 1.
+   */
   readonly poolInfo?: PoolInfo | undefined;
 }
 
@@ -86,7 +89,8 @@ export interface PoolInfo {
   readonly size?: number | undefined;
   /**
    * The library's time limit for a transaction in milliseconds, after which it ends the transaction
-   * and frees the connection.
+   * and frees the connection. The request then stops counting toward the middleware's
+   * `transactionLimit`.
    */
   readonly timeoutMs?: number | undefined;
 }
