@@ -91,7 +91,8 @@ type Config struct {
 	StrictResults bool
 
 	// CloseTimeout is how long [Client.Shutdown] waits in total for running [Client.Lock]
-	// callbacks, and for cancelled acquires to be withdrawn. The default is 3 s.
+	// callbacks, and for cancelled acquires to be withdrawn. The default is 3 s. It does not limit
+	// the wait for results that are still being stored.
 	CloseTimeout time.Duration
 }
 

@@ -151,7 +151,7 @@ var (
 	// LoseAnswer executes the request, and breaks the connection before the response arrives.
 	LoseAnswer = Fault{"lose_answer"}
 	// Steal lets another holder, "test-thief", take over the record before the request arrives. It
-	// does not change a complete record.
+	// does not change a complete record. To test a lost lease, inject it into an extend or a complete.
 	Steal = Fault{"steal"}
 )
 

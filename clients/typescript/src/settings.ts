@@ -45,7 +45,8 @@ export interface ClientOptions {
   /**
    * How long `close` waits for cancelled acquires to be withdrawn, for locks to be released, and
    * for retries that store responses under the middleware's option `fallback`: 3 s by default.
-   * Running `lock` callbacks get the first third of that time to finish.
+   * Running `lock` callbacks get the first third of that time to finish. It does not limit the wait
+   * for other results that are still being stored.
    */
   readonly closeTimeoutMs?: number;
   /**

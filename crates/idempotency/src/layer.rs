@@ -64,7 +64,7 @@ impl IdempotencyLayer {
     /// trying. Call this after your server has stopped, because the server does not wait for
     /// handlers whose clients have disconnected.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// Running handlers continue. If the program exits before their responses are stored, retries
     /// can run them again.
     pub async fn drain(&self) {

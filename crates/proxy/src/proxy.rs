@@ -65,7 +65,7 @@ impl Proxy {
     /// unready. After [`Settings::drain_delay`] it takes no more,
     /// and returns when the covered requests have ended and are recorded.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// Covered requests may run again.
     pub async fn serve(
         &self,

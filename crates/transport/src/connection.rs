@@ -66,7 +66,7 @@ impl Connection {
     /// # Errors
     /// [`DialError`]. No request was sent.
     ///
-    /// # Dropping
+    /// # Dropping the future
     /// The socket is closed.
     pub async fn dial(
         net: &dyn Dialler,

@@ -246,7 +246,8 @@ class Cluster:
 
     def clear_faults(self) -> None:
         """Removes all request faults from the test cluster, including those of other tests that
-        share it. It does not end a leader fault, such as :meth:`crash_leader`."""
+        share it. It does not end a leader fault, such as :meth:`crash_leader`, which ends by
+        itself."""
         self.call("DELETE", "faults")
 
     def crash_leader(self, back_after: Seconds = 1) -> int:

@@ -23,6 +23,8 @@ import javax.sql.DataSource;
  *
  * <p>{@link #close()} cannot tell whether the block threw. So closing a lease that is neither
  * completed nor released counts as a failure of the action.
+ *
+ * <p>{@code once} and the servlet filter store the result and end their leases for you.
  */
 public final class Lease implements Leased, AutoCloseable {
   private final Holding holding;
