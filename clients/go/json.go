@@ -18,10 +18,10 @@ import (
 // JSON is the default [Codec]. It is encoding/json, with guards against silent data loss,
 // including:
 //
-//   - It does not encode a text that is not UTF-8, or an unexported field that is set, unless that
+//   - It fails to encode a text that is not UTF-8, or an unexported field that is set, unless that
 //     has the tag `json:"-"`, or is a mutex (not a pointer to one) or the internal state of a
 //     protobuf message.
-//   - It does not decode a number of over 15 digits into a float that would change them, or a
+//   - It fails to decode a number of over 15 digits into a float that would change them, or a
 //     top-level object into a struct that has none of its fields.
 //   - A number in an interface value comes back as a [json.Number].
 //

@@ -43,8 +43,9 @@ export interface ReceiptAdapter<Tx = unknown> {
   /**
    * Wraps `tx` so that every query goes through `guard`, which refuses queries after the
    * transaction's callback has ended. The callback gets the wrapper. If this method is absent or
-   * returns undefined, the callback gets a proxy whose methods then throw, except those whose names
-   * show that they send no query, such as `isCompleted`, `off` and `escape`.
+   * returns undefined, the callback gets a proxy of `tx`. Its direct methods throw once the callback
+   * has ended, except those whose names show that they send no query, such as `isCompleted`, `off`
+   * and `escape`.
    */
   guardQueries?(tx: Tx, guard: QueryGuard): Tx | undefined;
   /**
