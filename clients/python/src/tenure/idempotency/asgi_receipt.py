@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import re
 import sys
 from collections import UserDict
 from collections.abc import Awaitable, Iterator, MutableMapping
@@ -19,7 +20,11 @@ Send = Callable[[Message], Awaitable[None]]
 
 _HELD = "tenure.held_back"
 _HAND_OVER = 100
-"""In how many turns of the event loop an inner middleware passes a finished response on."""
+"""In how many turns of the event loop inner middleware passes a finished response on, if it runs
+the router in another task."""
+_SHORT_HAND_OVER = 2
+"""The same if it runs the router in its own task. Such a middleware usually buffers the response,
+and cannot send it before the router has returned."""
 
 
 class HeldBack:
@@ -43,14 +48,15 @@ class HeldBack:
         """Runs the application until its response is whole, or a success is over the limit."""
         state = scope.setdefault("state", {})
         state["transaction"] = tx
-        watched = _WatchedScope(scope, state=_WatchedState(state, self._note_use))
+        watched_state = _WatchedState(state, self._note_use)
+        watched = _WatchedScope(scope, state=watched_state)
         watched.on_exception, watched[_HELD] = self._note_exception, self
         if "starlette.middleware.exceptions" in sys.modules:
             _follow_routers()
         self._task = task = asyncio.ensure_future(app(watched, self._receive, self._take))
         await asyncio.wait([task, self._has_responded], return_when=asyncio.FIRST_COMPLETED)
-        # Outer middleware reads what the router has added.
-        scope.update({name: it for name, it in watched.items() if name not in (_HELD, "state")})
+        # Outer middleware reads what the router and inner middleware have added or replaced.
+        scope.update(it for it in watched.items() if it[0] != _HELD and it[1] is not watched_state)
         if not self._has_responded.done():
             task.result()
             raise ReceiptError("the application returned without a whole response")
@@ -82,22 +88,28 @@ class HeldBack:
         """Wraps a router's ``send``, to tell the router's background tasks from a handler that
         still runs after an inner middleware has responded in its place."""
         router, has_responded = current_task(), False
+        is_late = is_stream = False
         # A stream is sent from another task, and a blocking background task runs in a thread.
         after_response.set(lambda: has_responded and current_task() in (router, None))
 
         async def following(message: Message) -> None:
-            nonlocal has_responded
+            nonlocal has_responded, is_late, is_stream
+            # Of the handler's code, only a stream runs after the head.
+            if is_stream or message["type"] == "http.response.start":
+                is_late = self._has_responded.done()
             await send(message)
-            if message["type"] != "http.response.body" or message.get("more_body"):
+            is_stream |= bool(message.get("more_body"))
+            if is_late or message["type"] != "http.response.body" or message.get("more_body"):
                 return
             # Older versions of BaseHTTPMiddleware let the router go on before they have sent.
-            for _ in range(_HAND_OVER):
+            for _ in range(_SHORT_HAND_OVER if router is self._task else _HAND_OVER):
                 if self._has_responded.done():
-                    await self._is_sent.wait()
-                    has_responded = True
-                    after_response.set(lambda: True)
-                    return
+                    break
                 await asyncio.sleep(0)
+            if self._has_responded.done():
+                await self._is_sent.wait()
+                has_responded = True
+                after_response.set(lambda: True)
 
         return following
 
@@ -192,6 +204,12 @@ class _WatchedState(dict[str, Any]):
     get: Any = MutableMapping.get
     setdefault: Any = MutableMapping.setdefault
     update: Any = MutableMapping.update
+    popitem: Any = MutableMapping.popitem
+    clear: Any = MutableMapping.clear
+
+    def __ior__(self, other: Any) -> _WatchedState:  # type: ignore[override,misc]
+        self.update(other)
+        return self
 
     def pop(self, name: str, *default: Any) -> Any:
         super().pop(name, None)
@@ -209,6 +227,13 @@ class _WatchedHandlers(UserDict[Any, Any]):
     def __getitem__(self, key: object) -> Any:
         self._on_lookup()
         return self.data[key]
+
+
+def old_starlette() -> str | None:
+    """The version of Starlette, if it keeps its exception handlers out of the scope."""
+    version = str(getattr(sys.modules.get("starlette"), "__version__", ""))
+    found = re.match(r"0\.(\d+)", version)
+    return version if found and int(found[1]) < 28 else None
 
 
 def route_of(scope: Message) -> str:
