@@ -5,6 +5,7 @@ request runs once, and its retries get the same response. See docs/use/middlewar
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import inspect
 from collections.abc import Awaitable, Coroutine, Iterator, MutableMapping
 from functools import partial
@@ -18,7 +19,7 @@ from tenure.errors import InvalidArgument
 from tenure.held import current
 from tenure.holding import Holding
 from tenure.idempotency import Fallback, Options, Principal
-from tenure.idempotency.asgi_receipt import HeldBack, route_of, text_of
+from tenure.idempotency.asgi_receipt import HeldBack, old_starlette, route_of, text_of
 from tenure.idempotency.finality import declared_length, is_truncated
 from tenure.idempotency.gate import Gate, is_csrf_refusal, listen_for_csrf
 from tenure.idempotency.problem import Problem
@@ -85,6 +86,12 @@ class Idempotency:
         self._backend = None if receipt is None else _backend(client, receipt, receipt_schema)
         if receipt is not None and self._gate.options.disconnect_timeout is not None:
             raise InvalidArgument("cannot be combined with a receipt", "disconnect_timeout")
+        if self._gate.options.rollback_on_error and (version := old_starlette()):
+            self._gate.warn_once(
+                "starlette",
+                f"rollback_on_error misses handled exceptions on Starlette {version}, so their "
+                "writes can commit. Receipts need Starlette 0.29 or newer",
+            )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan":
@@ -101,13 +108,48 @@ class Idempotency:
         except Problem as problem:
             await _answer(send, gate.refusal(problem))
             return
-        found = self._principal(scope)
-        principal = await found if inspect.isawaitable(found) else found
+        if self._backend is None and field is not None:
+            await self._in_one_task(scope, field, receive, send)
+            return
+        principal = await self._find_principal(scope)
         if gate.lets_pass(principal, field):
             await self._app(scope, receive, send)
         else:
             # Some servers cancel a request whose client has gone. Its handler must go on.
             await _attend(self._background.start(self._serve(scope, principal, receive, send)))
+
+    async def _find_principal(self, scope: Scope) -> Principal:
+        found = self._principal(scope)
+        return await found if inspect.isawaitable(found) else found
+
+    async def _in_one_task(self, scope: Scope, field: str, receive: Receive, send: Send) -> None:
+        """The principal function and the handler may share a session that is scoped by task. Until
+        the request is known to be deduplicated, that task behaves as a part of the caller's."""
+        left = contextvars.Context()
+
+        async def run() -> None:
+            nonlocal left
+            try:
+                principal = await self._find_principal(scope)
+                if self._gate.lets_pass(principal, field):
+                    await self._app(scope, receive, send)
+                    return
+            finally:
+                left = contextvars.copy_context()
+            self._background.protect()
+            await self._serve(scope, principal, receive, send)
+
+        task = self._background.start(run(), is_protected=False)
+        try:
+            await _attend(task)
+        except asyncio.CancelledError:
+            if not self._background.is_protected(task) and task.cancel():
+                await asyncio.wait({task})
+            raise
+        finally:
+            # Outer middleware may read them, as for an access log.
+            for variable, value in left.items():
+                variable.set(value)
 
     async def drain(self) -> None:
         """Prepares for a shutdown: waits until the handlers of deduplicated requests have finished
@@ -143,7 +185,7 @@ class Idempotency:
         self, scope: Scope, principal: Principal, receive: Receive, send: Send
     ) -> None:
         gate, gone = self._gate, None
-        watch = gate.watch()
+        watch = gate.watch(lambda: _headers(scope))
         try:
             key, name = gate.key(_field(scope, self._header)), gate.scope(principal)
             body, kind = await self._read(receive), next(_fields(scope, b"content-type"), None)
@@ -259,21 +301,36 @@ class _Background:
     def __init__(self) -> None:
         # An event loop has only weak references to its tasks.
         self._tasks: set[asyncio.Task[None]] = set()
+        self._protected: set[asyncio.Task[None]] = set()
 
-    def start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def start(
+        self, work: Coroutine[Any, Any, None], *, is_protected: bool = True
+    ) -> asyncio.Task[None]:
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
+        if is_protected:
+            self._protected.add(task)
         task.add_done_callback(self._end)
         return task
 
+    def protect(self) -> None:
+        """From now on, the current task is not cancelled with its caller, and a drain awaits it."""
+        task = asyncio.current_task()
+        assert task is not None
+        self._protected.add(task)
+
+    def is_protected(self, task: asyncio.Task[None]) -> bool:
+        return task in self._protected
+
     async def ended(self) -> None:
-        """Waits until all of this work in the current event loop has ended."""
+        """Waits until all protected work in the current event loop has ended."""
         here = asyncio.get_running_loop()
-        while tasks := {task for task in self._tasks if task.get_loop() is here}:
+        while tasks := {task for task in self._protected if task.get_loop() is here}:
             await asyncio.wait(tasks)
 
     def _end(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
+        self._protected.discard(task)
         if not task.cancelled():
             # Otherwise asyncio reports it as never retrieved if the caller is gone.
             task.exception()
@@ -459,6 +516,11 @@ def _fields(scope: Scope, wanted: bytes) -> Iterator[str]:
 def _field(scope: Scope, name: bytes) -> str | None:
     values = list(_fields(scope, name))
     return ",".join(values) if values else None
+
+
+def _headers(scope: Scope) -> dict[str, str]:
+    names = {name.lower() for name, _ in scope["headers"]}
+    return {text_of(name): _field(scope, name) or "" for name in names}
 
 
 def _target(scope: Scope) -> bytes:

@@ -5,19 +5,22 @@ Install ``tenure[opentelemetry]``, and call :func:`instrument`.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import logging
+import sys
 import time
 import weakref
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from contextvars import ContextVar, Token
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
 
-from opentelemetry import context, metrics, trace
+from opentelemetry import context, metrics, propagate, trace
 
 import tenure.trace
 from tenure import errors
 from tenure.holding import Holding
-from tenure.trace import Watch
+from tenure.trace import Headers, Watch
 
 if TYPE_CHECKING:
     from tenure import AsyncClient, Client
@@ -35,6 +38,11 @@ _EARLY_REFUSALS = {"key_missing", "key_malformed", "body_broken", "body_too_larg
 
 _spans: weakref.WeakValueDictionary[int, trace.Span] = weakref.WeakValueDictionary()
 """The recording spans of calls, by ID."""
+_requests: ContextVar[Mapping[str, Watch]] = ContextVar("tenure_requests")
+"""The running requests, by service. A server span begins with an empty OpenTelemetry context, which
+therefore cannot hold them."""
+_SERVER_SPANS = ("opentelemetry.instrumentation.wsgi", "opentelemetry.instrumentation.asgi")
+"""The instrumentation of every web framework imports one of these modules."""
 
 
 def instrument(
@@ -106,14 +114,14 @@ class Telemetry:
         watch.wait(key)
         return watch
 
-    def request(self, service: str) -> Watch:
+    def request(self, service: str, headers: Headers | None = None) -> Watch:
         """Begins a request of a middleware."""
-        return _SpanWatch(self, "request", service)
+        return _SpanWatch(self, "request", service, headers)
 
     @_harmless
     def note(self, service: str, outcome: str) -> None:
         """Notes what has become of the current request."""
-        watch = context.get_value(_request_key(service))
+        watch = _requests.get({}).get(service)
         if isinstance(watch, Watch):
             watch.acted(outcome)
         elif outcome in _EARLY_REFUSALS:
@@ -122,35 +130,60 @@ class Telemetry:
             watch.end()
 
 
-def _request_key(service: str) -> str:
-    return f"tenure.request.{service}"
-
-
 class _SpanWatch(Watch):
     """The span of one call, and that of its current phase."""
 
-    def __init__(self, telemetry: Telemetry, operation: str, scope: str) -> None:
+    def __init__(
+        self, telemetry: Telemetry, operation: str, scope: str, headers: Headers | None = None
+    ) -> None:
         self._telemetry = telemetry
         self._labels: dict[str, Any] = {"tenure.operation": operation, "tenure.scope": scope}
         self._span: trace.Span = trace.INVALID_SPAN
         self._phase: tuple[trace.Span, metrics.Histogram, float] | None = None
-        self._token: Any = None
+        self._tokens: list[tuple[Token[Mapping[str, Watch]], Any]] = []
+        self._for_handler: context.Context | None = None
+        """The context in which the handler begins its own server span, if it does."""
         self._outcome: str | None = None
         self._has_acted = self._took_over = self._has_ended = False
-        self._begin(operation, scope)
+        self._begin(operation, scope, headers)
 
     @_harmless
-    def _begin(self, operation: str, scope: str) -> None:
-        is_request = operation == "request"
-        inner = context.set_value(_request_key(scope), self) if is_request else None
-        self._token = context.attach(context.get_current() if inner is None else inner)
+    def _begin(self, operation: str, scope: str, headers: Headers | None) -> None:
+        outer = context.get_current()
+        self._attach(outer)
+        if operation == "request":
+            _requests.set({**_requests.get(), scope: self})
+        if headers is not None and not trace.get_current_span().get_span_context().is_valid:
+            self._continue_trace(headers)
+            # Under a current span, that instrumentation would create no server span.
+            if any(module in sys.modules for module in _SERVER_SPANS):
+                self._for_handler = outer
         self._span = self._enter(f"tenure.{operation}", self._labels) or trace.INVALID_SPAN
+
+    @_harmless
+    def _continue_trace(self, headers: Headers) -> None:
+        self._attach(propagate.extract(headers(), context.get_current()))
+
+    @_harmless
+    def _attach(self, inner: context.Context) -> None:
+        self._tokens.append((_requests.set(_requests.get({})), context.attach(inner)))
+
+    @_harmless
+    def _detach(self) -> None:
+        """Restores what was current before this call first changed it. A block may end in another
+        context than it began in, as in a synchronous dependency of FastAPI. OpenTelemetry would log
+        an error for a token of that context, so a token of our own is tried first."""
+        tokens, self._tokens = self._tokens, []
+        for own, token in tokens:
+            with contextlib.suppress(ValueError):
+                _requests.reset(own)
+                context.detach(token)
+                return
 
     @_harmless
     def _enter(self, name: str, attributes: dict[str, Any] | None = None) -> trace.Span | None:
         span = self._telemetry.tracer.start_span(name, attributes=attributes)
-        # The first token restores the caller's context.
-        context.attach(trace.set_span_in_context(span))
+        self._attach(trace.set_span_in_context(span))
         if span.is_recording():
             _spans[span.get_span_context().span_id] = span
         return span
@@ -167,7 +200,7 @@ class _SpanWatch(Watch):
         span, histogram, began = phase
         seconds = time.perf_counter() - began
         if self._span is not trace.INVALID_SPAN and not self._has_ended:
-            context.attach(trace.set_span_in_context(self._span))
+            self._attach(trace.set_span_in_context(self._span))
         _harmless(span.end)()
         histogram.record(seconds, self._labels)
 
@@ -181,6 +214,8 @@ class _SpanWatch(Watch):
         if isinstance(answer, Holding):
             self._has_acted, self._took_over = True, answer.grant.took_over is not None
             self._begin_phase("tenure.action", self._telemetry.actions)
+            if self._for_handler is not None:
+                self._attach(self._for_handler)
         else:
             self.acted("replayed")
 
@@ -203,7 +238,7 @@ class _SpanWatch(Watch):
 
     @_harmless
     def _end_span(self, labels: dict[str, Any], error_type: str) -> None:
-        context.detach(self._token)
+        self._detach()
         self._span.set_attributes(labels)
         if labels["tenure.outcome"] in _FAULTS:
             # The message of an error may contain a key.

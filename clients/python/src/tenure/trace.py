@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Callable
+
+Headers = Callable[[], Mapping[str, str]]
+"""Returns the headers of a request, by their names in lower case."""
 
 on_batch: Callable[[Iterable[str | None]], None] | None = None
 """Gets the traces of the calls in each batch. :mod:`tenure.opentelemetry` sets it."""

@@ -86,7 +86,7 @@ class Idempotency:
         read: Callable[[Environ], bytes],
     ) -> Iterable[bytes]:
         gate, method = self._gate, environ["REQUEST_METHOD"]
-        with gate.watch() as watch:
+        with gate.watch(lambda: _headers(environ)) as watch:
             try:
                 key, scope = gate.key(environ.get(self._header)), gate.scope(principal)
                 body, kind = read(environ), environ.get("CONTENT_TYPE")
@@ -272,6 +272,11 @@ class _Response:
                 self._returned.close()
         finally:
             self._gate.close(self._holding)
+
+
+def _headers(environ: Environ) -> dict[str, str]:
+    names = (name for name in environ if name.startswith("HTTP_"))
+    return {name[5:].lower().replace("_", "-"): environ[name] for name in names}
 
 
 def _target(environ: Environ) -> bytes:

@@ -47,7 +47,7 @@ from tenure.pending import complete_early
 from tenure.receipts.isolation import checked_level
 from tenure.settings import Given, Settings
 from tenure.steps import Call, Pause
-from tenure.trace import UNWATCHED, Watch
+from tenure.trace import UNWATCHED, Headers, Watch
 
 __all__ = ["Gate", "Options", "Principal", "fingerprint_of", "is_last_word", "log", "scope_of"]
 
@@ -166,12 +166,12 @@ class Gate:
             self._warned.add(subject)
             log.warning("%s: %s", self._service, warning)
 
-    def watch(self) -> Watch:
+    def watch(self, headers: Headers | None = None) -> Watch:
         """Internal: starts the OpenTelemetry span of a request, and returns a context manager that
         reports its progress and ends the span. If the client is not instrumented, the returned
-        object does nothing."""
+        object does nothing. If no span is current, the trace in ``headers`` is continued."""
         telemetry = self._keeper.cluster.telemetry
-        return UNWATCHED if telemetry is None else telemetry.request(self._service)
+        return UNWATCHED if telemetry is None else telemetry.request(self._service, headers)
 
     def note(self, outcome: str) -> None:
         """Internal: reports the current request's outcome, such as "ran" or "failed", to the

@@ -1,0 +1,47 @@
+"""Receipts on the oldest FastAPI and Starlette that the package declares, and on older ones."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from conftest import PACKAGE
+
+SUITES = ["test_fastapi_sessions", "test_inner_middleware", "test_late_queries"]
+# These versions close a dependency's session before the background tasks, with or without Tenure.
+SELECTED = "postgresql and not (follows_the_commit or psycopg or asyncpg or than_connections)"
+STARTUP = """
+import starlette.applications, tenure.asgi as asgi, tenure
+for rolls_back in (False, True):
+    options = asgi.Options(rollback_on_error=rolls_back)
+    app = starlette.applications.Starlette()
+    asgi.Idempotency(app, tenure.AsyncClient("127.0.0.1:1"), "shop", id, options, receipt=print)
+"""
+
+
+def run_with(folder: Path, packages: list[str], *arguments: str) -> str:
+    """Runs Python with these packages in place of the installed ones. Returns its output."""
+    install = [sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check"]
+    subprocess.run([*install, "--no-deps", "--target", str(folder), *packages], check=True)
+    environment = {**os.environ, "PYTHONPATH": f"{folder}{os.pathsep}{PACKAGE / 'src'}"}
+    ran = subprocess.run(
+        [sys.executable, *arguments], cwd=PACKAGE, env=environment, capture_output=True, text=True
+    )
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    return ran.stdout + ran.stderr
+
+
+def test_receipts_work_on_the_oldest_declared_versions(tmp_path: Path) -> None:
+    declared = re.findall(r'"(fastapi|starlette)>=(.*?)"', (PACKAGE / "pyproject.toml").read_text())
+    assert len(declared) == 2
+    pytest = ["-m", "pytest", "-p", "no:cacheprovider", "-W", "ignore", "-k", SELECTED]
+    oldest = [f"{name}=={version}" for name, version in declared]
+    run_with(tmp_path, oldest, *pytest, *(f"tests/{suite}.py" for suite in SUITES))
+
+
+def test_rollback_on_error_warns_where_starlette_hides_exceptions(tmp_path: Path) -> None:
+    printed = run_with(tmp_path, ["starlette==0.27.0"], "-c", STARTUP)
+    assert printed.count("rollback_on_error misses handled exceptions on Starlette 0.27.0") == 1
