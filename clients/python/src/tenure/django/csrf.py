@@ -7,6 +7,8 @@ Django has no reliable public hook for this. The logger ``django.security.csrf``
 from __future__ import annotations
 
 import functools
+import itertools
+import weakref
 from collections.abc import MutableMapping
 from typing import Any, Callable
 
@@ -17,6 +19,9 @@ from django.middleware.csrf import CsrfViewMiddleware
 
 _REFUSED = "_tenure_refused_by_csrf"
 _LISTENERS = "tenure.csrf_listeners"
+_numbers = itertools.count()
+_listeners: dict[str, weakref.WeakMethod[Callable[[bool], None]]] = {}
+"""A request has only their names, because a view may copy or serialize its environ or scope."""
 
 
 def is_refusal(request: Any, response: Any) -> bool:
@@ -49,12 +54,15 @@ def mark_refusals() -> None:
 def listen(head: MutableMapping[str, Any], listener: Callable[[bool], None]) -> None:
     """Calls ``listener`` with :func:`is_refusal` of Django's final response to a request.
 
-    ``head`` is the request's WSGI environ or ASGI scope. Unlike a context variable, it reaches
-    every thread, and does not leak into requests that a handler makes itself.
+    ``listener`` is a bound method, and is held weakly. ``head`` is the request's WSGI environ or
+    ASGI scope. Unlike a context variable, it reaches every thread, and does not leak into requests
+    that a handler makes itself.
     """
     mark_refusals()
     _report_responses()
-    head[_LISTENERS] = (*head.get(_LISTENERS, ()), listener)
+    name = str(next(_numbers))
+    _listeners[name] = weakref.WeakMethod(listener, lambda _: _listeners.pop(name, None))
+    head[_LISTENERS] = f"{head.get(_LISTENERS, '')} {name}".lstrip()
 
 
 @functools.cache
@@ -75,6 +83,7 @@ def _report_responses() -> None:
 
 def _report(request: Any, response: Any) -> Any:
     head = request.scope if isinstance(request, ASGIRequest) else request.META
-    for listener in head.get(_LISTENERS, ()):
-        listener(is_refusal(request, response))
+    for name in head.get(_LISTENERS, "").split():
+        if (held := _listeners.get(name)) and (listener := held()):
+            listener(is_refusal(request, response))
     return response
