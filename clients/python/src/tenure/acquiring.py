@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 from functools import partial
 
@@ -43,7 +42,7 @@ def acquire_lease(
     if keeper.is_shut_down:
         raise Unavailable("the client was shut down")
     unwanted = None if is_resumable else partial(_give_back_late, keeper, command, lease)
-    ends = time.monotonic() + limits.wait + limits.timeout
+    ends = clock.monotonic() + limits.wait + limits.timeout
     name = command.scope, key_text(command.key)
     if earlier := keeper.pending().get(*name) or (keeper.deferred and keeper.deferred.get(name)):
         limits = yield from earlier.wait_for_ending(limits)
@@ -53,11 +52,11 @@ def acquire_lease(
     if isinstance(answer, InProgress):
         raise in_progress(answer)
     if limits.queues:
-        ends = time.monotonic() + limits.timeout
+        ends = clock.monotonic() + limits.timeout
     # After a long wait, much of the lease may be over on this count.
     while clock.now() >= answer.sent_at + lease / HEARTBEATS:
         beat = Extend(command.scope, key_of(command, answer), answer.token, lease)
-        timeout = min(limits.timeout, ends - time.monotonic())
+        timeout = min(limits.timeout, ends - clock.monotonic())
         left = Limits(timeout, min(limits.send_timeout, lease / HEARTBEATS), 0.0, limits.queues)
         try:
             extended = yield from operations.extend(keeper.cluster, beat, left)

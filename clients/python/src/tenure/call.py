@@ -6,12 +6,11 @@ import enum
 import json
 import math
 import random
-import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Callable, NamedTuple
 
-from tenure import handshake
+from tenure import clock, handshake
 from tenure.defaults import PAUSE_MAX, PAUSE_MIN, REQUEST_WAIT_MAX
 from tenure.errors import (
     Forbidden,
@@ -163,7 +162,7 @@ def deliver(
 ) -> Call[Reply]:
     """Sends a request, with retries, until an answer settles the call or the deadline passes.
     ``sent`` is its :func:`first_send`, if that has ended already."""
-    began = time.monotonic() if sent is None else sent.queued_at
+    began = clock.monotonic() if sent is None else sent.queued_at
     waits_until = began + limits.wait
     deadline = waits_until + limits.timeout
     unsettled = is_alone = is_crowded = has_left = False
@@ -187,7 +186,7 @@ def deliver(
     while True:
         longest = REQUEST_WAIT_MAX
         if is_crowded and request.rotation is not None:
-            longest = yield from request.rotation.wait(max(0.0, waits_until - time.monotonic()))
+            longest = yield from request.rotation.wait(max(0.0, waits_until - clock.monotonic()))
         address, rest = route.pick() if first is None else (first, 0.0)
         if sent is not None:
             address, rest = sent.address, 0.0
@@ -198,7 +197,7 @@ def deliver(
             obstacles.setdefault(address, "the node is silent")
             route.leave(address)
         else:
-            now = time.monotonic() if sent is None else began
+            now = clock.monotonic() if sent is None else began
             whole_wait = waits_until - now if waits_until > now else 0.0
             wait = min(whole_wait, longest) if parks else 0.0
             is_hurried = was_near and near_until < deadline
@@ -235,14 +234,14 @@ def deliver(
                     continue
             has_left = has_left or not isinstance(event, Returned)
             # A busy client may get to an answer late.
-            lag = max(0.0, time.monotonic() - send.ended_at) if limits.queues else 0.0
+            lag = max(0.0, clock.monotonic() - send.ended_at) if limits.queues else 0.0
             deadline += send.deadline - until + lag
             if may_look_up and _needs_lookup(send.kind, event):
-                may_look_up, looked_at = False, time.monotonic()
+                may_look_up, looked_at = False, clock.monotonic()
                 known = yield from _look_up(request, address, trace, deadline)
                 if known is not None:
                     return Reply(known.status, known.document(), may_commit(event), send.sent_at)
-                deadline += time.monotonic() - looked_at if limits.queues else 0.0
+                deadline += clock.monotonic() - looked_at if limits.queues else 0.0
                 near_kind = Kind.ACQUIRE
                 if event is Returned.FULL:
                     first = address
@@ -307,19 +306,19 @@ def deliver(
                     route.near.leave(address)
                 found = yield from _move_on(address, event, route, deadline)
                 # The last send may have had no time. Then an earlier obstacle says more.
-                if not obstacles or time.monotonic() < deadline:
+                if not obstacles or clock.monotonic() < deadline:
                     obstacles[address] = found
         # With so little time left, the leader may never get to show that it answers.
-        if was_near and first is None and deadline - time.monotonic() < limits.timeout / 2:
+        if was_near and first is None and deadline - clock.monotonic() < limits.timeout / 2:
             route.near.leave(address)
         if unsettled and request.repeat is Repeat.NAMELESS:
             break
         rest = max(rest, _jittered(pause))
-        due = time.monotonic() + rest
+        due = clock.monotonic() + rest
         if due >= deadline:
             break
         yield Pause(rest)
-        deadline += max(0.0, time.monotonic() - due) if limits.queues else 0.0
+        deadline += max(0.0, clock.monotonic() - due) if limits.queues else 0.0
         pause = min(pause * 2, PAUSE_MAX)
     causes = "; ".join(f"{node}: {why}" for node, why in obstacles.items())
     causes = causes or "the deadline had passed before the first send"
@@ -330,7 +329,7 @@ def deliver(
 
 
 def _should_avoid(request: Request, address: Address, waits_until: float) -> Call[bool]:
-    if request.liveness is None or waits_until <= time.monotonic():
+    if request.liveness is None or waits_until <= clock.monotonic():
         return False
     return (yield from request.liveness.should_avoid(address, waits_until))
 
@@ -370,7 +369,7 @@ def _look_up(
     acquire: Request, node: Address, trace: str | None, deadline: float
 ) -> Call[Response | None]:
     """The answer to an acquire, if the region's node has it without the leader."""
-    budget = min(2 * PROBE, (deadline - time.monotonic()) / 2)
+    budget = min(2 * PROBE, (deadline - clock.monotonic()) / 2)
     send = Send(Kind.LOOKUP, node, "POST", "/v1/replays", acquire.encoded(0.0), budget)
     send.op, send.trace = acquire.op, trace
     event = yield send
@@ -398,7 +397,7 @@ def _search(route: Route, deadline: float) -> Call[None]:
     for endpoint in route.maybe_near():
         # The second turn is for the HTTP port behind an RPC port.
         for _ in range(2):
-            address, began = route.http_of(endpoint), time.monotonic()
+            address, began = route.http_of(endpoint), clock.monotonic()
             until = min(began + PROBE, deadline)
             if until <= began:
                 break
@@ -409,7 +408,7 @@ def _search(route: Route, deadline: float) -> Call[None]:
                 continue
             region = event.headers.get("x-tenure-region") if isinstance(event, Response) else None
             if region == route.near.region:
-                found[address] = time.monotonic() - began
+                found[address] = clock.monotonic() - began
             elif region is not None:
                 route.near.elsewhere.add(endpoint)
             break
@@ -421,7 +420,7 @@ def _move_on(address: Address, failed: NoAnswer, route: Route, deadline: float) 
     another endpoint. Returns the obstacle."""
     why = failed.why
     if failed.is_no_http and route.may_be_rpc(address):
-        answer = yield Send(Kind.HANDSHAKE, address, "", "", None, deadline - time.monotonic())
+        answer = yield Send(Kind.HANDSHAKE, address, "", "", None, deadline - clock.monotonic())
         if isinstance(answer, bytes):
             try:
                 route.introduce(address, handshake.http_address(answer))

@@ -2,7 +2,18 @@
 
 from __future__ import annotations
 
+import sys
 import time
+
+
+def monotonic() -> float:
+    """``time.monotonic``, for timeouts. It goes on while freezegun has stopped that clock, because
+    the cluster and the sockets go on too."""
+    read = time.monotonic
+    if getattr(read, "__module__", None) == "freezegun.api":
+        read = sys.modules["freezegun.api"].real_monotonic
+    return read()
+
 
 if hasattr(time, "CLOCK_BOOTTIME"):
 
@@ -15,7 +26,7 @@ else:
 
     def now() -> float:
         """Seconds of the monotonic clock, which may stop while the machine sleeps."""
-        return time.monotonic()
+        return monotonic()
 
 
 class ClusterClock:

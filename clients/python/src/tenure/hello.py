@@ -12,10 +12,9 @@ import contextlib
 import json
 import socket
 import ssl
-import time
 from typing import Generic, Protocol, TypeVar
 
-from tenure import native
+from tenure import clock, native
 from tenure.cluster import Cluster, log
 from tenure.handshake import ADVICE, NEEDS_TLS, TLS_ONLY
 from tenure.http1 import Response, request
@@ -142,7 +141,7 @@ class Pool(Generic[Connection]):
                 self._idle.remove(connection)
             except ValueError:
                 continue
-            is_recent = time.monotonic() - connection.rested_since < IDLE_SECONDS
+            is_recent = clock.monotonic() - connection.rested_since < IDLE_SECONDS
             if is_recent and not _is_stale(connection.fileno()):
                 return connection
             connection.close()
@@ -153,7 +152,7 @@ class Pool(Generic[Connection]):
         if not (keeps and connection.is_checked):
             connection.close()
             return
-        connection.rested_since = time.monotonic()
+        connection.rested_since = clock.monotonic()
         self._idle.append(connection)
         if self._is_closed or len(self._idle) > IDLE_CONNECTIONS:
             self._trim(0 if self._is_closed else IDLE_CONNECTIONS)

@@ -8,7 +8,6 @@ timer.
 from __future__ import annotations
 
 import os
-import time
 
 from tenure import clock, handshake, http1, trace
 from tenure.cluster import Cluster
@@ -54,7 +53,7 @@ class Bundle:
     def __init__(self, lane: Lane, sends: list[Send], until: float) -> None:
         self.lane = lane
         self.sends = sends
-        self.began = time.monotonic()
+        self.began = clock.monotonic()
         self.until = until
         self.address = sends[0].address
         self._is_lookup = lane.kind is Kind.LOOKUP
@@ -147,7 +146,7 @@ class Lane:
 
     def take(self, first: Send) -> Bundle:
         """Takes a send from the queue, and all that can go with it. There must be room."""
-        now = time.monotonic()
+        now = clock.monotonic()
         patience = least = min(first.budget, _credit(first, now) - now)
         del self.queue[first]
         sends = [first]
@@ -175,13 +174,13 @@ class Lane:
 
     def forget_late(self) -> None:
         """An interrupt at the wrong moment may have kept a thread from ending its request."""
-        now = time.monotonic()
+        now = clock.monotonic()
         self.flying = {one for one in self.flying if one.until + LATE > now}
 
     def expire(self, send: Send) -> None:
         """Ends a send that has queued for all its budget, unless it may go on: because its node
         answers others, or because it shares the fate of the requests before it."""
-        now = time.monotonic()
+        now = clock.monotonic()
         self.forget_late()
         is_busy = self.moved_at > send.until - send.budget
         if send.queues or (is_busy and send.deadline > now):
@@ -223,7 +222,7 @@ class Lanes:
 
     def land(self, bundle: Bundle, events: list[Event]) -> list[Send]:
         """Ends a request. Returns the sends that have ended with it."""
-        lane, first, now = bundle.lane, events[0], time.monotonic()
+        lane, first, now = bundle.lane, events[0], clock.monotonic()
         lane.flying.discard(bundle)
         for send, event in zip(bundle.sends, events):
             send.event, send.ended_at = event, now

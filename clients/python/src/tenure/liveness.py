@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import math
 import os
-import time
 from typing import TYPE_CHECKING, Callable, NamedTuple
 
+from tenure import clock
 from tenure.http1 import Response
 from tenure.steps import Call, Kind, NoAnswer, Pause, Send
 
@@ -65,7 +65,7 @@ class Liveness:
     def look(self, address: Address) -> tuple[Verdict, float]:
         """Starts a check of the node if one is due. Returns the latest verdict, and the number of
         seconds until there may be another."""
-        node, now = self._node(address), time.monotonic()
+        node, now = self._node(address), clock.monotonic()
         if self.start is not None and now >= max(node.checking_until, node.checked_at + INTERVAL):
             # The limit is for a check that never runs, because the client closes.
             node.checked_at, node.checking_until = now, now + 4 * self._timeout + INTERVAL
@@ -81,10 +81,10 @@ class Liveness:
             return False
         node, pause = self._node(address), 0.002
         verdict, _ = self.look(address)
-        while not verdict.has_rival and time.monotonic() < min(node.checking_until, until):
+        while not verdict.has_rival and clock.monotonic() < min(node.checking_until, until):
             yield Pause(pause)
             verdict, pause = node.verdict, min(2 * pause, RECHECK / 2)
-        return verdict.has_rival and time.monotonic() - verdict.at < MEMORY
+        return verdict.has_rival and clock.monotonic() - verdict.at < MEMORY
 
     def _node(self, address: Address) -> _Node:
         # A forked child does not have the thread that runs its parent's checks.
@@ -96,20 +96,20 @@ class Liveness:
             (event,) = yield from self._probe([address])
             if _has_responded(event):
                 self.heard(address, event)
-                node.verdict = Verdict(time.monotonic())
+                node.verdict = Verdict(clock.monotonic())
                 return
             others = yield from self._probe(self._cluster.route.other_than(address))
             rivals = list(filter(_has_responded, others))
             unchanged = address.authority, node.leader or None
             is_replaced = any(_leader(it) not in unchanged for it in rivals)
-            node.verdict = Verdict(time.monotonic(), True, bool(rivals), is_replaced)
+            node.verdict = Verdict(clock.monotonic(), True, bool(rivals), is_replaced)
         finally:
             node.checking_until = -math.inf
 
     def _probe(self, addresses: list[Address]) -> Call[list[object]]:
         """The result for each node. A node that was probed within the interval is not probed
         again."""
-        nodes, now, new = [self._node(address) for address in addresses], time.monotonic(), []
+        nodes, now, new = [self._node(address) for address in addresses], clock.monotonic(), []
         for address, node in zip(addresses, nodes):
             last = node.probe
             if last is None or now >= last.queued_at + INTERVAL:
@@ -121,7 +121,7 @@ class Liveness:
         probes = [node.probe for node in nodes if node.probe is not None]
         if new:
             yield iter(new)
-        while any(it.event is None and time.monotonic() < it.deadline for it in probes):
+        while any(it.event is None and clock.monotonic() < it.deadline for it in probes):
             yield Pause(RECHECK / 2)
         return [it.event for it in probes]
 
@@ -132,12 +132,12 @@ class Vigil:
 
     def __init__(self, liveness: Liveness, address: Address, patience: float) -> None:
         self._liveness, self._address, self._patience = liveness, address, patience
-        self._began = time.monotonic()
+        self._began = clock.monotonic()
         self._due = self._began + patience
 
     def next_look(self) -> float | None:
         """The number of seconds until the request should ask again, or None if it should leave."""
-        (verdict, pause), now = self._liveness.look(self._address), time.monotonic()
+        (verdict, pause), now = self._liveness.look(self._address), clock.monotonic()
         is_due = now >= self._due
         if verdict.at > self._began and (verdict.is_replaced or (is_due and verdict.is_silent)):
             return None

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from typing import Any
 
-from tenure import operations
+from tenure import clock, operations
 from tenure.acquiring import acquire_lease, in_progress
 from tenure.answers import Holder, InProgress, Replay, SlotAcquired, TookOver
 from tenure.call import is_outage, root_of
@@ -163,23 +162,23 @@ class LockCall:
 
     def _wait(self) -> Call[Holding]:
         """Each round has the same attempt, which keeps its position in the queue."""
-        locking, until = self._locking, time.monotonic() + self._locking.timeout
+        locking, until = self._locking, clock.monotonic() + self._locking.timeout
 
         def left() -> float:
-            return min(max(0.0, until - time.monotonic()), REQUEST_WAIT_MAX)
+            return min(max(0.0, until - clock.monotonic()), REQUEST_WAIT_MAX)
 
         while True:
             # A call that queues in this process still asks once per round, to notice an outage.
             has_turn = yield from self._turn.wait(left())
             limits = self._keeper.cluster.limits(None, left() if has_turn else 0.0)
-            overdue = time.monotonic() + limits.wait + limits.timeout + OVERRUN
+            overdue = clock.monotonic() + limits.wait + limits.timeout + OVERRUN
             try:
                 answer = yield from acquire_lease(
                     self._keeper, self._command, locking.lease, limits
                 )
             except TenureError as error:
-                pause = self._pause_after(error, was_paused=time.monotonic() > overdue)
-                if pause is None or time.monotonic() >= until:
+                pause = self._pause_after(error, was_paused=clock.monotonic() > overdue)
+                if pause is None or clock.monotonic() >= until:
                     if self._attempt.is_in_doubt and isinstance(error, (Unavailable, LeaseLost)):
                         raise OutcomeUnknown(str(error), seen=error) from None
                     raise
@@ -233,8 +232,8 @@ class LockCall:
             self._warn_at = None
         elif status is not None or isinstance(event, NoAnswer):
             if self._warn_at is None:
-                self._warn_at = time.monotonic() + self._keeper.cluster.timeout
-            elif self._warn_at <= time.monotonic():
+                self._warn_at = clock.monotonic() + self._keeper.cluster.timeout
+            elif self._warn_at <= clock.monotonic():
                 self._warn_at, why = math.inf, getattr(event, "why", f"status {status}")
                 what = "still waiting for a lock in %s, but the cluster is unavailable: %s"
                 log.warning(what, self._locking.scope, why)

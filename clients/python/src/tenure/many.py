@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Optional, TypeVar, Union, overload
 
-from tenure import joining, native
+from tenure import clock, joining, native
 from tenure.acquiring import acquire_lease, in_progress
 from tenure.answers import InProgress, Payload, Replay
 from tenure.codec import decode
@@ -207,16 +206,16 @@ class Many:
             if starting := [entry for entry in held if self._may_start(entry)]:
                 yield starting
             return
-        yielded_at = time.monotonic()
+        yielded_at = clock.monotonic()
         for entry in held:
             if self._may_start(entry):
                 yield [entry]
             if entry.result is not None and entry is not held[-1]:
                 # The process may die in the next action.
                 entry.holding.hand_over()
-                if time.monotonic() - yielded_at > YIELD_EVERY:
+                if clock.monotonic() - yielded_at > YIELD_EVERY:
                     native.sleep(YIELD_FOR)
-                    yielded_at = time.monotonic()
+                    yielded_at = clock.monotonic()
 
     def _may_start(self, entry: Entry) -> bool:
         lost = entry.holding.time.over()
@@ -259,12 +258,12 @@ class Many:
             entry.holding.take_back()
             (in_flight if entry.holding.is_finishing else own).append(entry)
         limits = self._options.limits
-        until = time.monotonic() + limits.timeout
+        until = clock.monotonic() + limits.timeout
         for at in range(0, len(own), WINDOW):
             yield from together(map(self._conclude, own[at : at + WINDOW]))
         pause = 0.0002
         for entry in in_flight:
-            while entry.holding.is_finishing and time.monotonic() < until:
+            while entry.holding.is_finishing and clock.monotonic() < until:
                 yield Pause(pause)
                 pause = min(2 * pause, 0.02)
             if entry.result is not None and entry.holding.is_finishing:

@@ -7,9 +7,9 @@ it. So it gets the first send of each call, except an operator's. Retries go to 
 from __future__ import annotations
 
 import re
-import time
 from typing import Generic, TypeVar
 
+from tenure import clock
 from tenure.errors import InvalidArgument
 
 PROBE = 0.5
@@ -41,12 +41,12 @@ class Near(Generic[Node]):
         """Whether the caller is to search now. Other calls go to the leader meanwhile."""
         if self.region is None or self.node is not None:
             return False
-        is_due = self._rests_until <= time.monotonic()
+        is_due = self._rests_until <= clock.monotonic()
         if is_due:
-            self._rests_until = time.monotonic() + REST
+            self._rests_until = clock.monotonic() + REST
         return is_due
 
     def leave(self, node: Node) -> None:
         """Sends nothing to a node until the next search."""
         if self.node == node:
-            self.node, self._rests_until = None, time.monotonic() + REST
+            self.node, self._rests_until = None, clock.monotonic() + REST

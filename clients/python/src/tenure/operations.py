@@ -12,12 +12,12 @@ from __future__ import annotations
 import base64
 import contextlib
 import copy
-import time
 from collections.abc import Sequence
 from dataclasses import fields, replace
 from typing import Any, Callable, TypeVar
 from urllib.parse import quote, urlencode
 
+from tenure import clock
 from tenure.answers import (
     Abandoned,
     Absent,
@@ -267,7 +267,7 @@ def batch(
     body = {"commands": [{type(one).__name__.lower(): one.body()} for one in commands]}
     request = Request("POST", "/v1/batch", body, Repeat.NAMED)
     request.lease = _shortest_lease(commands)
-    deadline = time.monotonic() + limits.timeout
+    deadline = clock.monotonic() + limits.timeout
     try:
         reply = yield from deliver(request, cluster.route, limits)
     except TooLargeForGateway as refusal:
@@ -286,7 +286,7 @@ def _in_halves(
     answers: list[Answer | TenureError] = []
     middle = len(commands) // 2
     for half in (commands[:middle], commands[middle:]):
-        left = limits._replace(timeout=deadline - time.monotonic())
+        left = limits._replace(timeout=deadline - clock.monotonic())
         try:
             answers += yield from batch(cluster, half, left)
         except TenureError as error:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import logging
-import time
 from typing import NamedTuple
 
-from tenure import blocks, native
+from tenure import blocks, clock, native
 from tenure.answers import Payload
 from tenure.call import Limits
 from tenure.ending import NEVER_MS, Cause
@@ -47,7 +46,7 @@ class Pending:
 
     def admit(self, holding: Holding, size: int) -> bool:
         """Whether the call may return now. If so, its result is pending until :meth:`settle`."""
-        lease, name, now = holding.time, (holding.scope, holding.key), time.monotonic()
+        lease, name, now = holding.time, (holding.scope, holding.key), clock.monotonic()
         has_margin = lease.lost is None and lease.left() >= max(lease.lease / 2, MIN_LEASE_LEFT)
         if not (has_margin and self.is_healthy) or holding.grant.ttl_until_ms >= NEVER_MS:
             return False

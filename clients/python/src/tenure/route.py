@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import ipaddress
 import re
-import time
 from collections.abc import Sequence
 from typing import Callable, NamedTuple
 
+from tenure import clock as time  # tests replace it under this name
 from tenure.errors import InvalidArgument
 from tenure.inputs import items, trim
 from tenure.near import Near

@@ -9,11 +9,10 @@ import re
 import ssl
 import stat
 import tempfile
-import time
 from pathlib import Path
 from typing import Callable, Generic, TypeVar, Union
 
-from tenure import inputs
+from tenure import clock, inputs
 from tenure.errors import InvalidArgument
 
 log = logging.getLogger("tenure")
@@ -40,11 +39,11 @@ class Watched(Generic[T]):
         self._file = Path(file).absolute()
         self._parse, self._interval = parse, interval
         self._latest: tuple[bytes | None, T] = content, value
-        self._read_at, self._changed_at = time.monotonic(), -math.inf
+        self._read_at, self._changed_at = clock.monotonic(), -math.inf
 
     def get(self) -> T:
         """The current value."""
-        is_recent = time.monotonic() - self._read_at < self._interval
+        is_recent = clock.monotonic() - self._read_at < self._interval
         return self._latest[1] if is_recent else self._read()
 
     def has_changed_since(self, moment: float) -> bool:
@@ -54,14 +53,14 @@ class Watched(Generic[T]):
 
     def _read(self) -> T:
         known, value = self._latest
-        self._read_at, content = time.monotonic(), None
+        self._read_at, content = clock.monotonic(), None
         try:
             # A pipe can be read only once, and opening it again may block.
             if not stat.S_ISREG(self._file.stat().st_mode):
                 return value
             content = self._file.read_bytes()
             if content != known:
-                value, self._changed_at = self._parse(content), time.monotonic()
+                value, self._changed_at = self._parse(content), clock.monotonic()
         except (OSError, ValueError) as error:
             if content != known:
                 log.warning(

@@ -9,11 +9,11 @@ from __future__ import annotations
 import enum
 import itertools
 import math
-import time
 from collections.abc import Generator, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Callable, TypeVar, Union
 
+from tenure import clock
 from tenure.errors import TenureError
 from tenure.http1 import Response
 from tenure.route import Address
@@ -95,7 +95,7 @@ class Send:
         self.path = path
         self.body = body
         self.budget = budget
-        self.queued_at = time.monotonic()
+        self.queued_at = clock.monotonic()
         self.until = self.queued_at + budget
         """How long it may stay in a queue. The budget begins anew when it leaves the queue."""
         self.deadline = self.until if deadline is None else deadline
@@ -183,7 +183,7 @@ def together(calls: Iterable[Call[T]]) -> Call[list[T | TenureError]]:
                 del running[place]
                 continue
             if isinstance(step, Pause):
-                paused[place] = time.monotonic() + step.seconds
+                paused[place] = clock.monotonic() + step.seconds
             else:
                 assert isinstance(step, Send)
                 sends[place] = step
@@ -198,10 +198,10 @@ def together(calls: Iterable[Call[T]]) -> Call[list[T | TenureError]]:
                 return results
             if first is not None:
                 yield itertools.chain([first], rest)
-                now = time.monotonic()
+                now = clock.monotonic()
             else:
                 now = min(paused.values(), default=math.inf)
-                yield Pause(max(0.0, now - time.monotonic()))
+                yield Pause(max(0.0, now - clock.monotonic()))
                 # Those that are almost due go along, so that retries share batches, too.
                 now += 0.005
             ready = {place: send.event for place, send in sends.items()}

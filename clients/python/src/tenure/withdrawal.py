@@ -6,10 +6,9 @@ Its grant may commit although nobody will use it, and would then block the key f
 from __future__ import annotations
 
 import logging
-import time
 from typing import Any, Protocol
 
-from tenure import operations
+from tenure import clock, operations
 from tenure.call import Limits, may_commit
 from tenure.cluster import Cluster
 from tenure.commands import Acquire, seconds
@@ -34,26 +33,26 @@ class Withdrawal:
     def __init__(self, cluster: Cluster, command: Acquire, limits: Limits) -> None:
         self._cluster, self._command = cluster, command
         in_flight = min(limits.wait, REQUEST_WAIT_MAX) + limits.timeout + operations.SLACK
-        self._repeat_at = time.monotonic() + in_flight
+        self._repeat_at = clock.monotonic() + in_flight
         self.is_awaited = True
         """Whether closing the client waits for it: only until its first call has ended."""
 
     def run(self) -> Call[None]:
         """Withdraws now, and again when no delayed request of the attempt can arrive any more."""
         if (yield from self._send()):
-            yield Pause(max(0.0, self._repeat_at - time.monotonic()))
+            yield Pause(max(0.0, self._repeat_at - clock.monotonic()))
             yield from self._send()
 
     def _send(self) -> Call[bool]:
         """Returns whether the cluster accepts withdrawals."""
         cluster, command = self._cluster, self._command
         # After that, a grant has expired by itself.
-        until = time.monotonic() + seconds(command.lease or LEASE, "lease")
+        until = clock.monotonic() + seconds(command.lease or LEASE, "lease")
         while True:
             try:
                 yield from operations.withdraw(cluster, command, cluster.limits(cluster.timeout))
             except (Unavailable, OutcomeUnknown) as error:
-                if time.monotonic() > until or operations.is_unsupported(error):
+                if clock.monotonic() > until or operations.is_unsupported(error):
                     return not operations.is_unsupported(error)
             except TenureError as error:
                 log.info("an attempt in %s was not withdrawn: %s", command.scope, error)

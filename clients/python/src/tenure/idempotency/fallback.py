@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Mapping
 from typing import Any, Callable, NoReturn, Union, cast
 
@@ -84,7 +83,7 @@ class Breaker:
     ) -> Call[Admitted]:
         name, limits = (command.scope, key_text(command.key)), options.limits
         # A probe may notice the cluster's return later than the request itself would have.
-        deadline = time.monotonic() + self._keeper.cluster.timeout + PROBE_EVERY
+        deadline = clock.monotonic() + self._keeper.cluster.timeout + PROBE_EVERY
         tries, is_last = self._may_try(), False
         while True:
             if tries:
@@ -92,7 +91,7 @@ class Breaker:
                 if not isinstance(answer, TenureError):
                     return answer
                 # A cluster that is full has responded, and would only refuse again.
-                is_last = not _is_silence(answer) or time.monotonic() >= deadline
+                is_last = not _is_silence(answer) or clock.monotonic() >= deadline
             if self.places.take(name):
                 return self._unleased(command, name)
             if is_last or (name in self.places and not may_wait):
@@ -101,7 +100,7 @@ class Breaker:
                 return self._unleased(command, name)
             if tries:
                 # The cluster has responded to a probe, so it may only be slow.
-                limits = limits._replace(timeout=max(self.timeout, deadline - time.monotonic()))
+                limits = limits._replace(timeout=max(self.timeout, deadline - clock.monotonic()))
             tries = True
 
     def _wait(self, name: Name, deadline: float) -> Call[bool]:
@@ -112,7 +111,7 @@ class Breaker:
             while outage is not None and not outage.is_over:
                 # It polls, because the keeper's thread cannot wake a greenlet.
                 waiter.pause = Pause(POLL)
-                if waiter.has_place or outage.is_long or time.monotonic() >= deadline:
+                if waiter.has_place or outage.is_long or clock.monotonic() >= deadline:
                     break
                 yield waiter.pause
         except BaseException:
@@ -129,7 +128,7 @@ class Breaker:
         self, attempt: Attempt, command: Acquire, options: CallOptions, limits: Limits
     ) -> Call[Admitted | TenureError]:
         """The cluster's answer, or the error after which the request is to fall back."""
-        keeper, began = self._keeper, time.monotonic()
+        keeper, began = self._keeper, clock.monotonic()
         try:
             answer = yield from acquire_lease(
                 keeper, command, options.lease, limits, codec=options.codec
@@ -149,7 +148,7 @@ class Breaker:
             raise
         finally:
             if limits.wait:
-                keeper.cluster.happened("waited", command.scope, time.monotonic() - began)
+                keeper.cluster.happened("waited", command.scope, clock.monotonic() - began)
         self._answered()
         if isinstance(answer, Holding):
             answer.back_with_receipt(self.timeout)
@@ -159,17 +158,17 @@ class Breaker:
         """Whether a request goes to the cluster first. After the cooldown, one request does."""
         with self._lock:
             if self._outage is not None:
-                self._outage.needed_at = time.monotonic()
+                self._outage.needed_at = clock.monotonic()
             if self.is_open:
-                if time.monotonic() < self._retry_at:
+                if clock.monotonic() < self._retry_at:
                     return False
-                self._retry_at = time.monotonic() + self.timeout + self._cooldown
+                self._retry_at = clock.monotonic() + self.timeout + self._cooldown
                 self._is_retrying = True
             return True
 
     def failed(self, error: TenureError, began: float | None = None) -> None:
         """Notes the outage error of a call that began at this time."""
-        now = time.monotonic()
+        now = clock.monotonic()
         with self._lock:
             is_news = self._is_retrying or not self.is_open
             self.is_open, self._is_retrying = True, False

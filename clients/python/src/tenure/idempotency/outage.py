@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import time
-
-from tenure import operations
+from tenure import clock, operations
 from tenure.call import is_outage
 from tenure.errors import TenureError
 from tenure.keeper import Keeper
@@ -23,10 +21,10 @@ class Outage:
     def __init__(self, keeper: Keeper, service: str, began: float, timeout: float) -> None:
         self._keeper, self._scope, self._timeout = keeper, f"{service}.probe", timeout
         self._long_at = began + keeper.cluster.timeout
-        self.needed_at = time.monotonic()
+        self.needed_at = clock.monotonic()
         self.is_over = False
         self._is_long = False
-        keeper.run(self._probe(time.monotonic() + PROBE_EVERY))
+        keeper.run(self._probe(clock.monotonic() + PROBE_EVERY))
 
     @property
     def is_long(self) -> bool:
@@ -36,8 +34,8 @@ class Outage:
     def _probe(self, due: float) -> Call[None]:
         cluster, goes_on = self._keeper.cluster, False
         try:
-            yield Pause(max(0.0, due - time.monotonic()))
-            began = time.monotonic()
+            yield Pause(max(0.0, due - clock.monotonic()))
+            began = clock.monotonic()
             if self.is_over or began > self.needed_at + IDLE:
                 return
             # A cluster that is only slow must not count as unreachable.

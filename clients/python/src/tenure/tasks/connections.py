@@ -9,13 +9,12 @@ import contextvars
 import math
 import os
 import socket
-import time
 from collections.abc import Coroutine, Iterator
 from functools import partial
 from types import MethodType
 from typing import Any, Callable, TypeVar, cast
 
-from tenure import handshake, native
+from tenure import clock, handshake, native
 from tenure.cluster import Cluster
 from tenure.hello import (
     DIAL_TIMED_OUT,
@@ -31,6 +30,7 @@ from tenure.hello import (
 from tenure.http1 import NotHttp, Reader, Response
 from tenure.lanes import BATCH_COMMANDS, GIVEN_UP, Bundle, Lane, Lanes, wake
 from tenure.liveness import INTERVAL, Vigil
+from tenure.names import Lookups, is_literal
 from tenure.route import Address
 from tenure.steps import WAITS, Call, Event, Kind, NoAnswer, Pause, Send
 
@@ -123,7 +123,7 @@ class _Request:
         self.task: asyncio.Task[None] | None = None
         """The task that dials the request's node, or checks whether that node is alive."""
         self.until = bundle.until
-        self.look_at = min(bundle.until, time.monotonic() + SILENCE_SECONDS)
+        self.look_at = min(bundle.until, clock.monotonic() + SILENCE_SECONDS)
         self.vigil: Vigil | None = None
         """Watches the node of a wait that has been sent."""
         self.excuses = 3
@@ -136,7 +136,7 @@ class _Request:
             send.deadline += seconds if send.queues else 0.0
         bundle.until = min(bundle.until + seconds, *(send.deadline for send in bundle.sends))
         self.until = self.look_at = min(self.until + seconds, bundle.until)
-        bundle.lane.moved_at = time.monotonic()
+        bundle.lane.moved_at = clock.monotonic()
 
 
 class Connections:
@@ -147,6 +147,7 @@ class Connections:
         self._loop = asyncio.get_running_loop()
         self._lanes = Lanes(cluster)
         self._pool: Pool[_Connection] = Pool()
+        self._lookups = Lookups(is_native=True)
         self._requests: dict[Bundle, _Request] = {}
         self._left: set[Send] = set()
         """Sends in flight whose answers are unwanted."""
@@ -177,7 +178,7 @@ class Connections:
             await asyncio.wait(self._started)
         pool, self._pool = self._pool, Pool()
         pool.close()
-        while self._expects_answers() and time.monotonic() < until:  # noqa: ASYNC110 - it is rare
+        while self._expects_answers() and clock.monotonic() < until:  # noqa: ASYNC110 - it is rare
             await asyncio.sleep(SWEEP)
         for request in list(self._requests.values()):
             if self._left.issuperset(request.bundle.sends):
@@ -304,7 +305,7 @@ class Connections:
     def _dispatch(self, lane: Lane) -> None:
         while lane.queue and lane.room > 0:
             first = next(iter(lane.queue))
-            if not first.queues and first.deadline <= time.monotonic():
+            if not first.queues and first.deadline <= clock.monotonic():
                 lane.expire(first)
                 wake([first])
                 continue
@@ -335,7 +336,7 @@ class Connections:
         if request.bundle.lane.kind in WAITS:
             request.bundle.sends[0].on_end(hang_up)
             request.vigil = Vigil(self._cluster.liveness, connection.address, SILENCE_SECONDS)
-            request.look_at = min(request.until, time.monotonic() + INTERVAL)
+            request.look_at = min(request.until, clock.monotonic() + INTERVAL)
             if request.look_at < self._sweep_at:
                 self._watch(request.look_at)
         if data := request.bundle.request(self._cluster.current_credential()):
@@ -366,12 +367,12 @@ class Connections:
         if self._timer is not None:
             self._timer.cancel()
         self._sweep_at = at
-        delay = max(SWEEP, at - time.monotonic())
+        delay = max(SWEEP, at - clock.monotonic())
         self._timer = self._loop.call_later(delay, self._sweep, context=self._context)
 
     def _sweep(self) -> None:
         """Ends what is overdue."""
-        now = time.monotonic()
+        now = clock.monotonic()
         late, self._timer, self._sweep_at = now - self._sweep_at, None, math.inf
         for request in list(self._requests.values()):
             if request.until <= now and late > STALL and request.excuses:
@@ -406,9 +407,9 @@ class Connections:
     async def _dial(self, request: _Request) -> None:
         """Opens a connection, checks its node, and makes the request."""
         bundle, address = request.bundle, request.bundle.address
-        if (stalled := time.monotonic() - bundle.began) > STALL:
+        if (stalled := clock.monotonic() - bundle.began) > STALL:
             request.delay(stalled)
-        request.until = min(bundle.until, time.monotonic() + self._cluster.dial_timeout)
+        request.until = min(bundle.until, clock.monotonic() + self._cluster.dial_timeout)
         request.look_at = min(request.look_at, request.until)
         self._watch(min(self._sweep_at, request.look_at))
         connection, is_open = _Connection(address), False
@@ -420,7 +421,7 @@ class Connections:
             if found is None and not connection.is_checked:
                 connection.close()
                 connection, is_open = _Connection(address), False
-                request.until = min(bundle.until, time.monotonic() + self._cluster.dial_timeout)
+                request.until = min(bundle.until, clock.monotonic() + self._cluster.dial_timeout)
                 await self._open(connection)
             obstacle = found
         except (OSError, UnicodeError, NotHttp) as error:
@@ -434,13 +435,46 @@ class Connections:
                 self._land(request, obstacle)
         if bundle in self._requests:
             request.until = bundle.until
-            request.look_at = min(bundle.until, time.monotonic() + SILENCE_SECONDS)
+            request.look_at = min(bundle.until, clock.monotonic() + SILENCE_SECONDS)
             self._ask(request, connection)
 
     async def _open(self, connection: _Connection) -> None:
         host, port, is_tls = connection.address
         tls = self._cluster.current_tls() if is_tls else None
-        await self._loop.create_connection(lambda: connection, host, port, ssl=tls)
+        if is_literal(host):
+            await self._loop.create_connection(lambda: connection, host, port, ssl=tls)
+            return
+        raw = await self._connect(await self._look_up(host, port))
+        await self._loop.create_connection(
+            lambda: connection, sock=raw, ssl=tls, server_hostname=host if is_tls else None
+        )
+
+    async def _look_up(self, host: str, port: int) -> list[Any]:
+        """The loop's own lookups would fill the application's executor, and delay its shutdown."""
+        lookup, woken = self._lookups.join(host, port), self._loop.create_future()
+        wake_up = partial(self._loop.call_soon_threadsafe, resolve_future, woken)
+        lookup.wakers.add(wake_up)
+        try:
+            if not lookup.has_ended:
+                await woken
+        finally:
+            lookup.wakers.discard(wake_up)
+        return lookup.addresses()
+
+    async def _connect(self, found: list[Any]) -> socket.socket:
+        """Connects to the first result of ``getaddrinfo`` that accepts."""
+        family, kind, protocol, _, target = found[0]
+        try:
+            with contextlib.ExitStack() as unconnected:
+                raw = unconnected.enter_context(socket.socket(family, kind, protocol))
+                raw.setblocking(False)
+                await self._loop.sock_connect(raw, target)
+                unconnected.pop_all()
+        except OSError:
+            if len(found) == 1:
+                raise
+            return await self._connect(found[1:])
+        return raw
 
     async def _introduce(self, connection: _Connection, bundle: Bundle) -> Event | None:
         """The first exchange. None if the request may follow, else its result."""

@@ -12,10 +12,9 @@ import os
 import socket
 import ssl
 import threading
-import time
 from typing import Any, Callable, TypeVar
 
-from tenure import handshake, native
+from tenure import clock, handshake, native
 from tenure.cluster import Cluster
 from tenure.hello import (
     DIAL_TIMED_OUT,
@@ -31,6 +30,7 @@ from tenure.hello import (
 from tenure.http1 import NotHttp, Reader, Response
 from tenure.lanes import GIVEN_UP, Bundle, Lane, Lanes, wake
 from tenure.liveness import INTERVAL, Vigil
+from tenure.names import Lookups, is_literal
 from tenure.route import Address
 from tenure.steps import WAITS, Call, Event, Kind, NoAnswer, Pause, Send
 
@@ -91,7 +91,7 @@ class _Connection:
             try:
                 received = self._receive()
             except socket.timeout:
-                if until <= time.monotonic() or (pause := next_look()) is None:
+                if until <= clock.monotonic() or (pause := next_look()) is None:
                     raise
                 silence = pause
                 continue
@@ -121,7 +121,7 @@ class _Connection:
                     self._in.write_eof()
 
     def _limit(self, until: float, most: float = math.inf) -> None:
-        left = until - time.monotonic()
+        left = until - clock.monotonic()
         if left <= 0:
             raise socket.timeout("timed out")
         # Setting it is a system call. In whole ticks, it is mostly what it was.
@@ -157,6 +157,7 @@ class Connections:
         self._lock = native.RLock()
         self._lanes = Lanes(cluster)
         self._pool: Pool[_Connection] = Pool()
+        self._lookups = Lookups(is_native=False)
         self.flights: dict[Any, Any] = {}
         """The running calls of ``once``, by name."""
 
@@ -221,17 +222,17 @@ class Connections:
         events: list[Event] = []
         try:
             with self._lock:
-                left = send.until - time.monotonic()
+                left = send.until - clock.monotonic()
                 if send in lane.queue and left <= 0:
                     lane.expire(send)
-                    left = send.until - time.monotonic()
+                    left = send.until - clock.monotonic()
                 if send in lane.queue and lane.room > 0:
                     bundle = lane.take(send)
                 elif send.event is None:
                     woken = _Bell()
                     send.wake = woken.ring
                     # In flight, it ends with its bundle. A carrier that is stuck must not hold it.
-                    left = left if send in lane.queue else send.deadline - time.monotonic()
+                    left = left if send in lane.queue else send.deadline - clock.monotonic()
                     if left <= 0:
                         send.event = NoAnswer(True, "timed out")
                 is_asleep = bundle is None and send.event is None
@@ -284,7 +285,7 @@ class Connections:
     def _dial(self, address: Address, until: float) -> _Connection | Response | NoAnswer:
         """Opens a connection and checks its node. Returns the connection, or the result of the
         send."""
-        limit = min(until, time.monotonic() + self._cluster.dial_timeout)
+        limit = min(until, clock.monotonic() + self._cluster.dial_timeout)
         connection = self._try_open(address, limit)
         if isinstance(connection, NoAnswer):
             return connection
@@ -300,7 +301,7 @@ class Connections:
                 connection.close()
         if obstacle is not None or connection.is_checked:
             return obstacle or connection
-        return self._try_open(address, min(until, time.monotonic() + self._cluster.dial_timeout))
+        return self._try_open(address, min(until, clock.monotonic() + self._cluster.dial_timeout))
 
     def _try_open(self, address: Address, until: float) -> _Connection | NoAnswer:
         try:
@@ -312,7 +313,7 @@ class Connections:
 
     def _shake_hands(self, address: Address, data: bytes, until: float) -> bytes | NoAnswer:
         """Sends the handshake to an RPC port. Returns the answer."""
-        until = min(until, time.monotonic() + self._cluster.dial_timeout)
+        until = min(until, clock.monotonic() + self._cluster.dial_timeout)
         try:
             with contextlib.closing(self._open(address, until)) as connection:
                 with contextlib.suppress(ConnectionError):
@@ -323,8 +324,10 @@ class Connections:
 
     def _open(self, address: Address, until: float) -> _Connection:
         """Opens a connection. Raises OSError, or UnicodeError for a host name that is none."""
-        left = max(0.001, until - time.monotonic())
-        raw = socket.create_connection((address.host, address.port), left)
+        if is_literal(address.host):
+            raw = socket.create_connection((address.host, address.port), _left(until))
+        else:
+            raw = _connect(self._look_up(address, until), until)
         connection = _Connection(address, raw)
         try:
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -334,6 +337,36 @@ class Connections:
             connection.close()
             raise
         return connection
+
+    def _look_up(self, address: Address, until: float) -> list[Any]:
+        lookup, woken = self._lookups.join(address.host, address.port), _Bell()
+        lookup.wakers.add(woken.ring)
+        try:
+            if not lookup.has_ended:
+                woken.wait(_left(until))
+        finally:
+            lookup.wakers.discard(woken.ring)
+        return lookup.addresses()
+
+
+def _left(until: float) -> float:
+    return max(0.001, until - clock.monotonic())
+
+
+def _connect(found: list[Any], until: float) -> socket.socket:
+    """Connects to the first result of ``getaddrinfo`` that accepts."""
+    family, kind, protocol, _, target = found[0]
+    try:
+        with contextlib.ExitStack() as unconnected:
+            raw = unconnected.enter_context(socket.socket(family, kind, protocol))
+            raw.settimeout(_left(until))
+            raw.connect(target)
+            unconnected.pop_all()
+    except OSError:
+        if len(found) == 1:
+            raise
+        return _connect(found[1:], until)
+    return raw
 
 
 def _next(lane: Lane) -> list[Send]:

@@ -1,0 +1,76 @@
+"""Looks up host names in threads, because ``getaddrinfo`` has no timeout."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import threading
+from typing import Any, Callable
+
+from tenure import native
+
+
+def is_literal(host: str) -> bool:
+    """Whether ``host`` is an IP address, which needs no lookup."""
+    try:
+        socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host)
+    except (OSError, ValueError):
+        return False
+    return True
+
+
+class Lookup:
+    """One call of ``getaddrinfo``. Its thread never delays the end of the process."""
+
+    def __init__(self) -> None:
+        self.wakers: set[Callable[[], object]] = set()
+        """They are called when it ends. After adding one, check :attr:`has_ended`."""
+        self.has_ended = False
+        self._found: list[Any] = []
+        self._error: Exception | None = None
+
+    def addresses(self) -> list[Any]:
+        """The result of ``getaddrinfo``, which is never empty. Raises its error."""
+        if not self.has_ended:
+            raise socket.gaierror(socket.EAI_AGAIN, "the lookup timed out")
+        if self._error is not None or not self._found:
+            raise self._error or OSError("its host name has no address")
+        return self._found
+
+    def run(self, resolve: Callable[..., Any], host: str, port: int) -> None:
+        try:
+            self._found = resolve(host, port, 0, socket.SOCK_STREAM)
+        except Exception as error:  # noqa: BLE001 - the callers get it
+            self._error = error
+        self.has_ended = True
+        for wake in self.wakers.copy():
+            # Its event loop may be closed.
+            with contextlib.suppress(RuntimeError):
+                wake()
+
+
+class Lookups:
+    """Callers share a running lookup, so a name that hangs occupies one thread. ``is_native`` is
+    for an event loop, whose thread may run no greenlets."""
+
+    def __init__(self, *, is_native: bool) -> None:
+        self._is_native = is_native
+        self._latest: dict[tuple[str, int], Lookup] = {}
+
+    def join(self, host: str, port: int) -> Lookup:
+        lookup = self._latest.get((host, port))
+        if lookup is not None and not lookup.has_ended:
+            return lookup
+        lookup = Lookup()
+        avoids_greenlets = self._is_native and native.is_green()
+        call = (native.getaddrinfo if avoids_greenlets else socket.getaddrinfo), host, port
+        try:
+            if self._is_native:
+                native.start_thread(lookup.run, call)
+            else:
+                threading.Thread(None, lookup.run, "tenure-lookup", call, daemon=True).start()
+        except RuntimeError:
+            # Python starts no thread while it shuts down.
+            lookup.run(*call)
+        self._latest[host, port] = lookup
+        return lookup
