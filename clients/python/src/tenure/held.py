@@ -14,7 +14,7 @@ from tenure.codec import Codec
 from tenure.commands import Acquire, Duration
 from tenure.deadline import Flag, LeaseDeadline
 from tenure.ending import Cause
-from tenure.errors import PayloadTooLarge, ReceiptError
+from tenure.errors import ReceiptError
 from tenure.holding import Holding
 from tenure.keeper import Keeper
 from tenure.receipts import drivers
@@ -249,7 +249,8 @@ class Held:
             raise blocker
         try:
             call = self._holding.complete(payload, limits, ttl)
-        except PayloadTooLarge:
+        except Exception:
+            # The caller may complete again, with a smaller payload or another TTL.
             if not self._is_entered:
                 self._holding.hand_over(after=self._holding.time.lease)
             raise

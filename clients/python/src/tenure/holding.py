@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 import math
 import os
-import time
 from collections.abc import MutableMapping
 from typing import TYPE_CHECKING, Callable, Protocol
 
@@ -18,7 +17,16 @@ from tenure.answers import Abandoned, Acquired, Completed, Payload, Released, Sl
 from tenure.call import Limits, encode
 from tenure.cluster import Cluster
 from tenure.codec import Codec, Json, is_mark, mark
-from tenure.commands import Abandon, Acquire, Complete, Duration, Extend, Release, key_text
+from tenure.commands import (
+    Abandon,
+    Acquire,
+    Complete,
+    Duration,
+    Extend,
+    Release,
+    key_text,
+    milliseconds,
+)
 from tenure.deadline import Flag, LeaseDeadline, definite_loss
 from tenure.defaults import PAUSE_MAX
 from tenure.ending import Cause, Ending
@@ -76,11 +84,17 @@ def key_of(command: Acquire, grant: Acquired) -> str:
 
 def _wait_while(condition: Callable[[], bool], seconds: float) -> Call[float]:
     """Returns the time waited. It polls, because the keeper's thread cannot wake a greenlet."""
-    began, waited = time.monotonic(), 0.0
+    began, waited = clock.monotonic(), 0.0
     while condition() and waited < seconds:
         yield Pause(min(0.02, 0.0005 + waited / 4))
-        waited = time.monotonic() - began
+        waited = clock.monotonic() - began
     return waited
+
+
+def _may_refuse_ttl(command: Last | None, refusal: object) -> bool:
+    """If the cause was the payload instead, the complete without a TTL is refused too."""
+    has_ttl = isinstance(command, Complete) and command.ttl is not None
+    return has_ttl and isinstance(refusal, InvalidArgument)
 
 
 class Holding:
@@ -317,10 +331,17 @@ class Holding:
 
     def owe(self, payload: Payload | None, ttl: Duration | None = None) -> Complete:
         """Notes that the action has returned. Raises :class:`PayloadTooLarge` for a result that no
-        node takes, and then owes a mark."""
+        node takes, and then owes a mark. Raises for a ``ttl`` that is no duration, and then owes
+        the result with the acquire's."""
         self.time.hold_until = math.inf
         if self.state.phase is Phase.HELD:
             self.keep()
+        try:
+            if ttl is not None:
+                milliseconds(ttl, "ttl")
+        except Exception:
+            self.owe(payload)
+            raise
         try:
             operations.check_size(payload)
         except PayloadTooLarge as error:
@@ -343,10 +364,15 @@ class Holding:
 
     def or_hand_over(self, call: Call[T]) -> Call[T]:
         """Runs a call, and then leaves to the keeper what is still owed."""
+        command, after = self.owed, 0.0
         try:
             return (yield from call)
+        except InvalidArgument as error:
+            # The caller may complete again, with another TTL.
+            after = self.time.lease if _may_refuse_ttl(command, error) else 0.0
+            raise
         finally:
-            self.hand_over()
+            self.hand_over(after)
 
     def _complete(self, command: Complete, limits: Limits, flag: Flag | None) -> Call[Completed]:
         # Another caller may hold the record as soon as the complete has committed.
@@ -382,7 +408,11 @@ class Holding:
             self._lose(lost)
             self._apply(Step.SETTLE)
             self.stop()
-        elif isinstance(seen, (PayloadTooLarge, InvalidArgument)) and self.owed is command:
+        elif self.owed is not command:
+            return
+        elif _may_refuse_ttl(command, seen):
+            self._apply(Complete(self.scope, self.key, command.token, command.payload))
+        elif isinstance(seen, (PayloadTooLarge, InvalidArgument)):
             is_first = self.refusal is None and isinstance(seen, PayloadTooLarge)
             instead = self._too_large if is_first and self._too_large else mark(seen)
             self.refusal = seen
@@ -450,7 +480,7 @@ class Holding:
                 yield from self._send_ending(command, self.last_limits())
             except TenureError as error:
                 # Closing the client waits for one try only: no result is at stake.
-                if self.due == CLOSING or time.monotonic() > until or not self._may_retry(error):
+                if self.due == CLOSING or clock.monotonic() > until or not self._may_retry(error):
                     raise
                 yield Pause(PAUSE_MAX)
             else:
@@ -604,19 +634,21 @@ class Holding:
         """The keeper sends what is owed."""
         # After an early return, no caller has tried before.
         first_try = self.cluster.timeout if self.state.is_pending else 0.0
-        until = time.monotonic() + first_try + self.cluster.record_within
+        until = clock.monotonic() + first_try + self.cluster.record_within
         failure: TenureError | None = None
         if isinstance(ending := self.owed, (Release, Abandon)):
             retries = self._retry_ending(ending, until)
             yield from self._quietly(as_long_as(lambda: self.owed is ending, retries))
-        while isinstance(command := self.owed, Complete) and (left := until - time.monotonic()) > 0:
+        while (
+            isinstance(command := self.owed, Complete) and (left := until - clock.monotonic()) > 0
+        ):
             limits = self.cluster.limits(min(left, self.cluster.timeout))
             try:
                 yield from self._complete(command, limits, None)
             except TenureError as error:
                 failure = error
                 if self.owed is command:
-                    yield Pause(min(PAUSE_MAX, max(0.0, until - time.monotonic())))
+                    yield Pause(min(PAUSE_MAX, max(0.0, until - clock.monotonic())))
         if failure is not None and not self.is_recorded and not self.time.is_completed():
             what = "an action in %s ran, and was not completed, so it may run again: %s"
             log.warning(what, self.scope, failure)

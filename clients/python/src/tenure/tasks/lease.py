@@ -148,7 +148,8 @@ class AsyncLease(Held):
         A payload over the scope's ``--max-result-size`` completes the record, but is not kept.
         Raises :class:`LeaseLost` if the record was taken over or deleted. After
         :class:`PayloadTooLarge`, call again with a smaller payload, or the record is completed
-        without its result.
+        without its result. An invalid ``ttl`` raises :class:`InvalidArgument`. Unless you call
+        again, the result is then stored with the TTL of the acquire.
         """
         return _result(self._start(self._complete(payload, ttl, timeout)))
 

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import math
 import threading
-import time
 from typing import TYPE_CHECKING, Any, Callable, cast
 
-from tenure import blocks
+from tenure import blocks, clock
 from tenure.answers import Abandoned, Acquired, Completed, Payload, Released
 from tenure.cluster import Cluster
 from tenure.commands import Acquire, Duration
@@ -39,9 +38,9 @@ class Lost(threading.Event):
     def wait(self, timeout: float | None = None) -> bool:
         """Blocks until the lease is lost or ended, or for at most ``timeout`` seconds (None means
         no limit). Returns True if the lease is lost or ended, and False on a timeout."""
-        until = math.inf if timeout is None else time.monotonic() + timeout
+        until = math.inf if timeout is None else clock.monotonic() + timeout
         while not self.is_set():
-            left = until - time.monotonic()
+            left = until - clock.monotonic()
             if left <= 0:
                 return False
             super().wait(min(left, self._lease.next_news()))
@@ -105,6 +104,8 @@ class Lease(Held, SignalSafe):
         Raises :class:`LeaseLost` if the record was taken over or deleted. After
         :class:`PayloadTooLarge`, call again with a smaller payload. If you do not, the record is
         completed without its result, and duplicates of ``once`` raise :class:`ResultNotKept`.
+        An invalid ``ttl`` raises :class:`InvalidArgument`. Unless you call again, the result is
+        then stored with the TTL of the acquire.
         """
         return self._connections().drive(self._complete(payload, ttl, timeout))
 
