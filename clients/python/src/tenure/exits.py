@@ -21,12 +21,35 @@ def skips_exit_hooks(process: int) -> bool:
     multiprocessing = sys.modules.get("multiprocessing")
     parent = multiprocessing and multiprocessing.parent_process()
     if multiprocessing and parent:
+        if (workers := _hypercorn_workers(multiprocessing.current_process())) is not None:
+            # Hypercorn waits until one worker has ended, and terminates the others.
+            return workers > 1 or parent.pid != os.getppid()
         # A daemon, such as the worker of a Pool, is terminated. Any other child runs the hooks of
         # threading, unless it is only a fork of such a child.
         is_fork_of_child = parent.pid != os.getppid() and _is_fork(process)
         return bool(multiprocessing.current_process().daemon or is_fork_of_child)
+    if _is_orderly_uwsgi_worker(process):
+        return False
     # A fork should end with os._exit, but a worker of Gunicorn ends with sys.exit.
     return _is_fork(process) and "gunicorn.arbiter" not in sys.modules
+
+
+def _hypercorn_workers(worker: object) -> int | None:
+    """The number of workers of the Hypercorn that has started this one, or None."""
+    module = getattr(getattr(worker, "_target", None), "__module__", None)
+    if not str(module).startswith("hypercorn."):
+        return None
+    return getattr(getattr(worker, "_kwargs", {}).get("config"), "workers", None)
+
+
+def _is_orderly_uwsgi_worker(process: int) -> bool:
+    """Whether uWSGI's master stops this process in a way that finalizes Python."""
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not getattr(uwsgi, "has_threads", False):
+        return False  # Without threads, the keeper runs only during a request.
+    is_worker = any(it["pid"] == process for it in uwsgi.workers() or ())
+    skips = ("skip-atexit", "skip-atexit-teardown", "async", "asyncio", "gevent")
+    return is_worker and uwsgi.masterpid() > 0 and not any(map(uwsgi.opt.get, skips))
 
 
 def _is_fork(process: int) -> bool:

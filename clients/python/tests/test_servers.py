@@ -1,0 +1,116 @@
+"""``return_early`` in the workers of real uWSGI and Hypercorn servers."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from cluster import PATIENCE, wait_for
+from conftest import PACKAGE
+from tenure import RecordComplete
+from tenure.testing import Cluster
+from test_exits import environment, node  # noqa: F401 - a fixture
+
+SITE = """
+import os, pathlib, threading, tenure
+
+client = tenure.Client()
+# It runs before the client's own hook.
+threading._register_atexit(lambda: has_served and pathlib.Path("exiting").touch())
+has_served = False
+
+def application(environ, start):
+    global has_served
+    has_served = True
+    try:
+        client.once("s", environ["PATH_INFO"][1:], lambda: 1, return_early=True)
+    except tenure.NotRecorded:
+        start("409 Waited", [])
+    else:
+        start("200 Returned", [])
+    return [b"done"]
+"""
+UWSGI = "uwsgi --master --enable-threads"
+
+
+@pytest.fixture(scope="module")
+def uwsgi() -> list[str]:
+    """Debian's build. The one on PyPI takes a minute to compile."""
+    unpack = "source scripts/setup; unpack_command uwsgi-core uwsgi-plugin-python3"
+    find = ["bash", "-c", f"{unpack}; type -P uwsgi-core"]
+    found = Path(subprocess.check_output(find, cwd=PACKAGE.parents[1], text=True).strip())
+    plugins = [*found.parents[1].glob("**/lib/uwsgi/plugins/python3*_plugin.so")]
+    return [str(found), f"--plugin={plugins[0]}", "--wsgi-file=shop.py", "--die-on-term"]
+
+
+@contextlib.contextmanager
+def serving(
+    server: str, uwsgi: list[str], node: Cluster, folder: Path
+) -> Iterator[tuple[subprocess.Popen[bytes], int]]:
+    (folder / "shop.py").write_text(SITE)
+    name, *flags = server.split()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        fd = listener.fileno()
+        command = [*uwsgi, *flags, f"--http-socket=fd://{fd}", "--logto=log"]
+        if name == "hypercorn":
+            command = [sys.executable, "-m", name, *flags, f"--bind=fd://{fd}", "shop:application"]
+        settings = {**environment(), "TENURE_ENDPOINTS": node.endpoints[0]}
+        process = subprocess.Popen(
+            command, cwd=folder, env=settings, pass_fds=[fd], start_new_session=True
+        )
+        try:
+            yield process, listener.getsockname()[1]
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+
+def has_returned_early(port: int, key: str) -> bool:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as asking:
+        asking.request("POST", f"/{key}")
+        with asking.getresponse() as response:
+            assert response.read() == b"done"
+            return response.status == 200
+
+
+@pytest.mark.parametrize(
+    "server", [UWSGI, f"{UWSGI} --lazy-apps", f"{UWSGI} --threads=2", "hypercorn"]
+)
+def test_a_worker_returns_early_and_records_at_sigterm(
+    server: str, uwsgi: list[str], node: Cluster, key: str, tmp_path: Path
+) -> None:
+    node.answer("no_leader", "complete", key=key, times=100_000)
+    with serving(server, uwsgi, node, tmp_path) as (process, port):
+        assert has_returned_early(port, key)
+        if "uwsgi" in server:
+            # A worker runs no exit hooks until it has ended its request, which it then logs.
+            wait_for(lambda: key in (tmp_path / "log").read_text(), "the worker is idle")
+        process.terminate()
+        wait_for((tmp_path / "exiting").exists, "the worker runs its exit hooks")
+        node.clear_faults()
+        process.wait(PATIENCE)
+    with node.client() as client:
+        assert isinstance(client.get("s", key), RecordComplete)
+
+
+@pytest.mark.parametrize(
+    "server",
+    [f"{UWSGI} --skip-atexit-teardown", "uwsgi --master", "hypercorn --workers=2"],
+)
+def test_a_worker_that_may_not_record_later_waits(
+    server: str, uwsgi: list[str], node: Cluster, key: str, tmp_path: Path
+) -> None:
+    # Only a call that waits for its complete learns that the record was stolen.
+    node.steal("s", key, "complete")
+    with serving(server, uwsgi, node, tmp_path) as (_, port):
+        assert not has_returned_early(port, key)
