@@ -10,7 +10,12 @@ from pathlib import Path
 
 from conftest import PACKAGE
 
-SUITES = ["test_fastapi_sessions", "test_inner_middleware", "test_late_queries"]
+SUITES = [
+    "test_fastapi_sessions",
+    "test_inner_middleware",
+    "test_late_queries",
+    "test_session_dependency",
+]
 # These versions close a dependency's session before the background tasks, with or without Tenure.
 SELECTED = "postgresql and not (follows_the_commit or psycopg or asyncpg or than_connections)"
 STARTUP = """

@@ -222,6 +222,7 @@ class Idempotency:
         self, whole: WholeRequest, holding: Holding, held: HeldBack, scope: Scope, send: Send
     ) -> None:
         async def handle(tx: Any) -> Any:
+            whole.watch_thread(lambda: route_of(held.scope))
             try:
                 reply = await held.respond(self._app, scope, tx)
             except BaseException:

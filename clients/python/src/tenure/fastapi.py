@@ -2,12 +2,13 @@
 
 import inspect
 from collections.abc import Iterator
-from typing import Any, Callable, TypeVar
+from typing import Any, Callable, Optional, TypeVar
 
 from fastapi import Depends, Request
 from sqlalchemy.orm import Session
 
 from tenure.errors import InvalidArgument
+from tenure.idempotency.asgi_receipt import is_failure
 from tenure.receipts.on_threads import InThread
 from tenure.receipts.request import open_request
 
@@ -21,7 +22,9 @@ _BEFORE_RESPONSE: dict[str, Any] = (
 )
 
 
-def session_dependency(sessions: Callable[[], AnySession]) -> Callable[..., AnySession]:
+def session_dependency(
+    sessions: Callable[[], AnySession], *, commit_on_return: bool = True
+) -> Callable[..., AnySession]:
     """Returns a FastAPI dependency that provides a synchronous SQLAlchemy session. For a request
     that the middleware deduplicates, the session uses the middleware's transaction. For any other
     request, it is an ordinary session.
@@ -34,22 +37,38 @@ def session_dependency(sessions: Callable[[], AnySession]) -> Callable[..., AnyS
         @app.post("/orders")
         def create_order(db: Annotated[Session, Depends(get_db)]): ...
 
-    The session commits when the handler returns, before the response is sent, and rolls back if the
-    handler raises. In a deduplicated request, the handler's own ``commit()`` and ``rollback()`` act
-    on a savepoint, and its writes become durable only together with the stored response: by
-    default, a status of 307, 308, or 400 and above rolls them back. Avoid FastAPI 0.118 to 0.120,
-    which end dependencies only after the response.
+    The session rolls back if the handler raises. By default, it commits when the handler returns,
+    before the response is sent. With ``commit_on_return=False``, only the handler's own commits
+    count, with and without a key: use that to replace a dependency that only closes its session.
+
+    In a deduplicated request, the handler's own ``commit()`` and ``rollback()`` act on a savepoint,
+    and its writes become durable only together with the stored response: by default, a status of
+    307, 308, or 400 and above rolls them back. Write from ``def`` handlers, because a write in an
+    ``async def`` handler can freeze the event loop. Avoid FastAPI 0.118 to 0.120, which end
+    dependencies only after the response.
     """
 
     def opened(request: Request) -> Iterator[AnySession]:
-        with _session_of(request, sessions) as session:
+        running = open_request()
+        adapter = None if running is None else running.adapter
+        joined = adapter if isinstance(adapter, InThread) else None
+        with _session_of(request, sessions, joined) as session:
+            if joined is not None and not commit_on_return:
+                joined.require_commit(session)
             yield session
+            if joined is not None:
+                # Before FastAPI 0.118, the session closes while the transaction is still open.
+                joined.protect_commits(session)
 
     def committing(session: Any = Depends(opened)) -> Iterator[AnySession]:  # noqa: B008
         try:
             yield session
-            session.commit()
-        except BaseException:
+            if commit_on_return:
+                session.commit()
+        except BaseException as error:
+            running = open_request()
+            if running is not None and isinstance(error, Exception) and is_failure(error):
+                running.has_session_failed = True
             session.rollback()
             raise
 
@@ -61,16 +80,16 @@ def session_dependency(sessions: Callable[[], AnySession]) -> Callable[..., AnyS
     return get_session
 
 
-def _session_of(request: Request, sessions: Callable[[], AnySession]) -> AnySession:
-    running = open_request()
-    adapter = None if running is None else running.adapter
-    if isinstance(adapter, InThread) and adapter.source is sessions:
+def _session_of(
+    request: Request, sessions: Callable[[], AnySession], adapter: Optional[InThread]
+) -> AnySession:
+    if adapter is not None and adapter.source is sessions:
         own: AnySession = request.state.transaction
         return own
     session = sessions()
     if not isinstance(session, Session):
         raise InvalidArgument("must make a blocking SQLAlchemy Session", "sessions")
-    if isinstance(adapter, InThread) and adapter.join(session):
+    if adapter is not None and adapter.join(session):
         # The middleware takes this as the use of its transaction.
         _ = request.state.transaction
     return session

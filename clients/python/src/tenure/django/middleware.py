@@ -30,7 +30,7 @@ from tenure.idempotency.stored import Reply
 from tenure.idempotency.whole import Backend, WholeRequest
 from tenure.receipts import drivers
 from tenure.receipts.database import run_blocking
-from tenure.receipts.on_django import is_write
+from tenure.receipts.dialects import is_write
 from tenure.threads.client import Client
 from tenure.threads.lease import Lease
 

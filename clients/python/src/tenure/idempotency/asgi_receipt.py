@@ -39,6 +39,8 @@ class HeldBack:
         self._has_responded: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._is_sent = asyncio.Event()
         self._task: asyncio.Future[None] | None = None
+        self.scope: Message = {}
+        """The scope that the application has, once it runs."""
         self.has_raised = False
         """Whether Starlette has looked for an exception handler before the response began."""
         self.is_used = False
@@ -49,7 +51,7 @@ class HeldBack:
         state = scope.setdefault("state", {})
         state["transaction"] = tx
         watched_state = _WatchedState(state, self._note_use)
-        watched = _WatchedScope(scope, state=watched_state)
+        watched = self.scope = _WatchedScope(scope, state=watched_state)
         watched.on_exception, watched[_HELD] = self._note_exception, self
         if "starlette.middleware.exceptions" in sys.modules:
             _follow_routers()
@@ -117,9 +119,7 @@ class HeldBack:
         self.is_used = True
 
     def _note_exception(self) -> None:
-        # An HTTPException with a 3xx is a way to redirect.
-        status = getattr(sys.exc_info()[1], "status_code", None)
-        self.has_raised |= self._head is None and status not in range(200, 400)
+        self.has_raised |= self._head is None and is_failure(sys.exc_info()[1])
 
     async def _receive(self) -> Message:
         if self._unread:
@@ -227,6 +227,11 @@ class _WatchedHandlers(UserDict[Any, Any]):
     def __getitem__(self, key: object) -> Any:
         self._on_lookup()
         return self.data[key]
+
+
+def is_failure(error: BaseException | None) -> bool:
+    """An HTTPException with a 3xx is a way to redirect."""
+    return getattr(error, "status_code", None) not in range(200, 400)
 
 
 def old_starlette() -> str | None:

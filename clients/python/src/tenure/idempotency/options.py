@@ -129,8 +129,8 @@ class Options:
     Applies only to the Django middleware, or the ASGI middleware with ``receipt``."""
     rollback_on_error: bool = False
     """Whether to roll back and respond with 500 if the handler raises, and an exception handler
-    turns that into a successful response. By default the writes commit, with a warning, unless the
-    exception has already rolled them back, as in :func:`tenure.fastapi.session_dependency`.
+    turns that into a successful response. By default the success is stored with a warning, and the
+    writes commit, except those that :func:`tenure.fastapi.session_dependency` has rolled back.
     Requires the Django middleware, or the ASGI middleware with ``receipt`` around Starlette or
     FastAPI."""
     isolation: str | None = None

@@ -29,6 +29,11 @@ from tenure.steps import Call
 from tenure.turns import Turn
 
 _ROLLED_BACK = "it reported success after a rollback of its work"
+_COMMITTED = "so the writes before the error are committed. Set rollback_on_error to roll them back"
+_PARTLY_COMMITTED = (
+    "which is stored as a success, although the session has rolled back all that the handler had "
+    "not committed itself. Set rollback_on_error to roll back everything and respond with 500"
+)
 _NOT_KEPT = {
     "body-too-large": "its response body is over the response limit",
     "fields-too-large": "its response headers are too large to store",
@@ -138,6 +143,19 @@ class WholeRequest:
                 "request.state.transaction. If it writes nothing, set warn_unused_receipt=False",
             )
 
+    def watch_thread(self, route: Callable[[], str]) -> None:
+        """Warns of a blocking write on the event loop. ``route`` is called after the routing."""
+
+        def warn() -> None:
+            self._gate.warn_once(
+                ("blocking", route()),
+                f"{route()!r} writes through a synchronous session on the event loop. If it waits "
+                "for another request's row lock, the whole process freezes, because that request "
+                "needs the loop to commit. Declare the handler with def instead of async def",
+            )
+
+        self._request.on_blocking_write = warn
+
     def decline(self, reply: Reply) -> NoReturn:
         """Ends a request that was turned away before its handler began. Nothing is stored."""
         raise _RollBack(reply, has_begun=False)
@@ -165,14 +183,14 @@ class WholeRequest:
             raise _RollBack(reply, cause="the store hook declined its response")
         if (why := payload.attributes.get("not-kept")) is not None:
             raise _RollBack(reply, cause=_NOT_KEPT[why])
-        if has_raised:
+        if has_raised or self._request.has_session_failed:
             if self._gate.options.rollback_on_error:
                 raise _RollBack(reply, cause="it raised an exception")
             log.warning(
-                "%s: an exception handler has turned an error into status %d, so the writes before "
-                "the error are committed. Set rollback_on_error to roll them back",
+                "%s: an exception handler has turned an error into status %d, %s",
                 self._name.scope,
                 reply.status,
+                _PARTLY_COMMITTED if self._request.has_session_failed else _COMMITTED,
             )
         return payload
 

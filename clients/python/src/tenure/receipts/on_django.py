@@ -14,6 +14,7 @@ from django.db import connections, transaction
 
 from tenure.receipts.adapter import Adapter, CommitHook, Rows, T
 from tenure.receipts.database import SavepointLost, already_in_transaction, warn_of_other_database
+from tenure.receipts.dialects import is_write
 
 _HOOKS = "_tenure_hooks"
 _IN_RECEIPT = "_tenure_in_receipt"
@@ -78,10 +79,6 @@ class Django(Adapter):
         self._connection.on_commit(lambda: hook.committed(self._connection))
         vars(self._connection).setdefault(_HOOKS, weakref.WeakSet()).add(hook)
         request_finished.connect(_end_request)
-
-
-def is_write(sql: object) -> bool:
-    return str(sql).lstrip()[:6].upper() in ("INSERT", "UPDATE", "DELETE")
 
 
 def _end_request(**_: object) -> None:

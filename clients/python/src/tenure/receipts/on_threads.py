@@ -14,15 +14,18 @@ from collections.abc import Awaitable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Callable
 
+from sqlalchemy import event
 from sqlalchemy.orm import Session
 
 from tenure.errors import ReceiptError
 from tenure.receipts import on_sqlalchemy
 from tenure.receipts.adapter import AsyncAdapter, Rows, T, awaited
 from tenure.receipts.database import already_in_transaction, warn_of_other_database
-from tenure.receipts.lifetime import after_response
-from tenure.receipts.request import handling
+from tenure.receipts.dialects import is_write
+from tenure.receipts.lifetime import after_response, current_task
+from tenure.receipts.request import OpenRequest, handling
 from tenure.receipts.sqlalchemy_2 import Connection, Engine
+from tenure.receipts.uncommitted import Uncommitted
 
 
 class InThread(AsyncAdapter):
@@ -39,6 +42,8 @@ class InThread(AsyncAdapter):
         self.handles: list[Session | Connection] = []
         """What the handler may write through."""
         self._sessions: list[Session] = []
+        self._uncommitted: dict[Session, Uncommitted] = {}
+        """Of the sessions in which only the handler's own commits count."""
         self._has_ended = self._has_committed = False
         self._isolation: str | None = None
 
@@ -92,14 +97,34 @@ class InThread(AsyncAdapter):
         self.handles.append(tx)
         if isinstance(handle, Session):
             self.join(handle)
-            if (request := handling.get()) is not None:
+        if (request := handling.get()) is not None:
+            event.listen(tx, "before_cursor_execute", functools.partial(_check_thread, request))
+            if isinstance(handle, Session):
                 request.clean_ups.append(functools.partial(_close, handle))
         on_sqlalchemy.watch_savepoints(tx, handle)
         tx.commit = on_sqlalchemy.refuse_commit
         value = await awaited(body(handle))
+        for session in reversed(self._uncommitted):
+            await self._call(self.protect_commits, session)
+            await self._call(session.rollback)
         for session in self._sessions:
-            await self._call(session.commit)
+            if session not in self._uncommitted:
+                await self._call(session.commit)
         return value
+
+    def require_commit(self, session: Session) -> None:
+        """From now on, what the handler does not commit in this session is discarded."""
+        if session in self._sessions and session not in self._uncommitted:
+            self._uncommitted[session] = Uncommitted(session)
+
+    def protect_commits(self, session: Session) -> None:
+        """Must precede the rollback or the close of a session of :meth:`require_commit`."""
+        if session in self._uncommitted and not self._has_ended:
+            self._uncommitted[session].protect_commits()
+
+    def _note_commit(self, session: Session) -> None:
+        for uncommitted in self._uncommitted.values():
+            uncommitted.note_commit(session)
 
     def join(self, session: Session) -> bool:
         """Makes a new session write through this transaction, if it is for the same engine."""
@@ -115,16 +140,24 @@ class InThread(AsyncAdapter):
                 raise ReceiptError("the request has ended, and its transaction was rolled back")
             if bind is self._engine:
                 return self._connection
-            is_write = session._flushing or getattr(kwargs.get("clause"), "is_dml", False)
-            if is_write and bind is not self._connection:
+            writes = session._flushing or getattr(kwargs.get("clause"), "is_dml", False)
+            if writes and bind is not self._connection:
                 warn_of_other_database(str(bind.engine.url.database))
             return bind
 
         vars(session).update(get_bind=bound, join_transaction_mode="create_savepoint")
         self._opened.enter_context(on_sqlalchemy.checking_isolation(session, self._isolation))
+        event.listen(session, "after_commit", self._note_commit)
         self._sessions.append(session)
         self.handles.append(session)
         return True
+
+
+def _check_thread(request: OpenRequest, _: object, __: object, sql: str, *___: object) -> None:
+    """A statement that waits for another request's row lock would keep the event loop from
+    committing that request."""
+    if current_task() is not None and (is_write(sql) or " FOR UPDATE" in sql):
+        request.on_blocking_write()
 
 
 async def _close(session: Session) -> None:

@@ -23,6 +23,10 @@ class OpenRequest:
         self.tx: Any = None
         """What the handler writes through. None unless the handler is running."""
         self.keeps_writes = False
+        self.has_session_failed = False
+        """Whether ``session_dependency`` has rolled back, because the handler raised an error."""
+        self.on_blocking_write: Callable[[], object] = bool
+        """Called before a blocking session writes on the thread of the event loop."""
         self.before_commit: list[Callable[[Any], Awaitable[None]]] = []
         self.clean_ups: list[Callable[[], Awaitable[None]]] = []
         self._joined: list[tuple[Ledger, str]] = []
