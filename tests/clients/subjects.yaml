@@ -138,6 +138,7 @@ java-servlet:
     once_many: *filter
     powertools: *filter
     lock: *filter
+    consume: *filter
 
 proxy:
   language: proxy
@@ -149,6 +150,7 @@ proxy:
     once_many: *no-library
     powertools: *no-library
     lock: *no-library
+    consume: *no-library
     send-timeout: &no-flag it has no flag for the timeout of one request
     outlive-lease: it ends a request whose lease is lost
     return-early: it has no flag for that

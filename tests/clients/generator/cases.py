@@ -48,9 +48,8 @@ KEEP_AFTER_MAX_HOLD = Case(
 
 def wrappers(subject: str) -> list[Wrapper]:
     more = [Wrapper(subject, name) for name in SUBJECTS[subject].get("generated", [])]
-    return [
-        w for w in wrappers_of(subject) + more if w.kind != "powertools" and not excuse_of(w, [])
-    ]
+    modelled = [w for w in wrappers_of(subject) + more if w.kind not in ("powertools", "consume")]
+    return [w for w in modelled if not excuse_of(w, [])]
 
 
 def calls(wrapper: Wrapper, seed: int, pairs: int) -> list[Call]:

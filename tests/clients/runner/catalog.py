@@ -15,7 +15,7 @@ from runner.judge import Fields
 ROOT = Path(__file__).parent.parent
 ALL = ("once", "lease", "once_many", "powertools", "middleware", "run")
 """The wrappers that store a result."""
-KINDS = (*ALL, "lock")
+KINDS = (*ALL, "lock", "consume")
 VARIABLES = {"large": f'"{"x" * 900_000}"', "too_large": f'"{"x" * 2 * 1024 * 1024}"'}
 VARIABLES |= {"10 kB": "0123456789" * 1000, "200 kB": "0123456789" * 20_000}
 VARIABLES |= {"longest key": "😀" * 255, "10 kB of JSON": f'"{"x" * 10_000}"'}

@@ -100,6 +100,7 @@ from tenure.answers import (
 from tenure.cluster import Event
 from tenure.codec import Codec, Json
 from tenure.commands import Abandon, Acquire, Command, Complete, Extend, Key, Release, new_attempt
+from tenure.consuming import Consumed
 from tenure.ending import Ending
 from tenure.errors import (
     AlreadyComplete,
@@ -118,6 +119,7 @@ from tenure.errors import (
     ResultNotKept,
     ResultNotSerializable,
     ResultTooLarge,
+    RetryLater,
     StorageFull,
     TenureError,
     TooLate,
@@ -158,6 +160,7 @@ __all__ = [
     "Command",
     "Complete",
     "Completed",
+    "Consumed",
     "Ending",
     "Erased",
     "Event",
@@ -201,6 +204,7 @@ __all__ = [
     "ResultNotKept",
     "ResultNotSerializable",
     "ResultTooLarge",
+    "RetryLater",
     "StorageFull",
     "TenureError",
     "TimedOut",

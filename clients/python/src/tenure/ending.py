@@ -66,7 +66,7 @@ def cause_of(raised: BaseException | None, holding: object = None) -> Cause:
     cleanup may have failed after it."""
     if raised is None:
         return Cause.LEFT
-    chain = list(_chain(raised))
+    chain = list(chain_of(raised))
     if any(isinstance(error, Unsure) for error in chain):
         return Cause.UNSURE
     cancels = [error for error in chain if isinstance(error, asyncio.CancelledError)]
@@ -78,7 +78,8 @@ def cause_of(raised: BaseException | None, holding: object = None) -> Cause:
     return Cause.CUT_OFF if any(map(is_interrupt, chain)) else Cause.FAILED
 
 
-def _chain(raised: BaseException) -> Iterator[BaseException]:
+def chain_of(raised: BaseException) -> Iterator[BaseException]:
+    """An error, and all errors that it wraps."""
     left: list[object] = [raised]
     seen: set[int] = set()
     while left:

@@ -216,6 +216,19 @@ class AlreadyComplete(TenureError):
         self.replay = replay
 
 
+class RetryLater(TenureError):
+    """``consume`` could not finish a message within its ``wait``, or the client was closed. The
+    message is not at fault, and is not done. Have it delivered again after ``delay`` seconds
+    without counting an attempt, or call ``consume`` again. ``cause`` is the last obstacle, such as
+    :class:`AlreadyInProgress` or :class:`Unavailable`."""
+
+    def __init__(self, delay: float, cause: TenureError) -> None:
+        super().__init__(f"deliver the message again in {delay:g} s: {cause}")
+        self.delay = delay
+        self.cause = cause
+        self.can_commit = cause.can_commit
+
+
 class Unsure(Exception):
     """Raise this exception from an action that failed but may have had its side effect, for example
     after a timeout. In a deduplicated HTTP handler, call ``current_lease().keep()`` instead,

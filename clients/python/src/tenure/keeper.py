@@ -17,7 +17,6 @@ import os
 import selectors
 import sys
 import threading
-import time
 import weakref
 from collections import deque
 from collections.abc import Coroutine, Iterator, MutableMapping, Sized
@@ -85,7 +84,7 @@ class Keeper:
             self._shift().withdraw(withdrawal)
 
     def waiters(self) -> dict[object, Callable[[], None]]:
-        """The calls that wait for a lock, each with the function that cancels it."""
+        """The calls of ``lock`` and ``consume`` that wait, each with the function that cancels it."""
         return self._shift().waiters
 
     def endings(self) -> set[Holding]:
@@ -105,9 +104,13 @@ class Keeper:
         is_exiting = self.exiting_process == os.getpid()
         return is_exiting or self.is_shut_down or bool(self._shift().closers)
 
-    def check_takes_locks(self) -> None:
+    def takes_locks(self) -> bool:
         """A block that ``close`` waits for may need further locks to get to its end."""
-        if self._shift().closers and not blocks.running():
+        return not self._shift().closers or bool(blocks.running())
+
+    def check_takes_locks(self) -> None:
+        """Raises :class:`Unavailable` unless :meth:`takes_locks`."""
+        if not self.takes_locks():
             raise Unavailable("the client is being closed, and takes no new lock")
 
     @contextlib.contextmanager
@@ -117,7 +120,7 @@ class Keeper:
         try:
             closers.add(this)
             self.cancel_waiters()
-            yield time.monotonic() + self.cluster.close_timeout
+            yield clock.monotonic() + self.cluster.close_timeout
         finally:
             closers.discard(this)
 
@@ -125,13 +128,13 @@ class Keeper:
         """Waits for the running lock blocks, except those that the caller is in."""
         own = blocks.around.get()
         while others := [it for it in self.locks().copy().values() if it not in own]:
-            if time.monotonic() >= until:
+            if clock.monotonic() >= until:
                 log.warning("closing the client while %d locks are still held", len(others))
                 return
             yield Pause(0.005)
 
     def cancel_waiters(self) -> None:
-        """Cancels the calls that wait for a lock."""
+        """Cancels the calls of ``lock`` and ``consume`` that wait."""
         waiters = self.waiters()
         for waiter in waiters.copy():
             if (cancel := waiters.pop(waiter, None)) is not None:
@@ -148,7 +151,7 @@ class Keeper:
     def drain(self, until: float | None = None) -> Call[None]:
         """Sends all that is owed without delay. Waits for the results, and up to the time ``until``
         for the cleanups. Without other leases, the thread then ends."""
-        until = time.monotonic() + self.cluster.close_timeout if until is None else until
+        until = clock.monotonic() + self.cluster.close_timeout if until is None else until
         shift, pause = self._shift(), 0.0005
         for holding in shift.holdings.copy():
             # Its caller has begun to complete it, and may not get to the end.
@@ -166,7 +169,7 @@ class Keeper:
             jobs = [it for it in shift.withdrawals.copy() if it.is_awaited]
             awaited = (it for it in (*owing, *jobs) if it not in shift.left_behind)
             cleanups = [it for it in awaited if it not in results]
-            if not results and time.monotonic() >= until:
+            if not results and clock.monotonic() >= until:
                 shift.left_behind.update(cleanups)
                 _warn_of(cleanups)
                 return
@@ -466,23 +469,5 @@ class _Loop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         super().__init__(_Selector())
 
-    async def getaddrinfo(self, host: Any, port: Any, **hints: Any) -> Any:
-        """As asyncio's, whose executor may have greenlets for threads, and refuses work while the
-        process ends."""
-        found: asyncio.Future[Any] = self.create_future()
-
-        def resolve() -> None:
-            result: object
-            try:
-                order = ("family", "type", "proto", "flags")
-                result = native.getaddrinfo(host, port, *(hints.get(name, 0) for name in order))
-            except (OSError, UnicodeError) as error:
-                result = error
-            with contextlib.suppress(RuntimeError):
-                self.call_soon_threadsafe(resolve_future, found, result)
-
-        native.start_thread(resolve, ())
-        result = await found
-        if isinstance(result, Exception):
-            raise result
-        return result
+    def time(self) -> float:
+        return clock.monotonic()

@@ -55,7 +55,9 @@ class Tasks:
             try:
                 how = await opened.get()
             except asyncio.CancelledError:
-                is_lost = step["do"] == "once" and any(lease.lost.is_set() for lease in leases)
+                is_lost = step["do"] in ("once", "consume") and any(
+                    lease.lost.is_set() for lease in leases
+                )
                 if not (step.get("stubborn") or is_lost):
                     raise
         del self.gates[gate]
@@ -65,6 +67,8 @@ class Tasks:
             with contextlib.suppress(asyncio.CancelledError):
                 await leases[0].lost.wait()
         if how.get("stop"):
+            if step["do"] == "consume":
+                leases[0].check()
             raise asyncio.CancelledError
         if "first" in how:
             await self.perform(how["first"])
@@ -144,6 +148,13 @@ class Tasks:
                 await client.complete(given["scope"], given["key"], error.token, less)
             raise
         return protocol.outcome_of(outcome, step)
+
+    async def do_consume(self, step: Fields) -> Fields:
+        async def action() -> Any:
+            return protocol.value_of(await self.act(step), step)
+
+        client = self.clients[step["client"]]
+        return protocol.consumed(await client.consume(action=action, **protocol.of_lease(step)))
 
     async def do_lease(self, step: Fields) -> Fields:
         try:

@@ -135,6 +135,13 @@ class Threads:
             raise
         return protocol.outcome_of(outcome, step)
 
+    def do_consume(self, step: Fields) -> Fields:
+        def action() -> Any:
+            return protocol.value_of(self.act(step), step)
+
+        client = self.clients[step["client"]]
+        return protocol.consumed(client.consume(action=action, **protocol.of_lease(step)))
+
     def do_lease(self, step: Fields) -> Fields:
         try:
             lease = self.clients[step["client"]].lease(**protocol.of_lease(step))

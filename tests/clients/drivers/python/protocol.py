@@ -158,6 +158,10 @@ def outcome_of(outcome: object, step: Fields) -> Fields:
     return failure_of(outcome.error, step)
 
 
+def consumed(done: tenure.Consumed) -> Fields:
+    return {"outcome": "ran", "recorded": done.recorded} if done.ran else {"outcome": "replayed"}
+
+
 def found(complete: tenure.AlreadyComplete) -> Fields:
     """The outcome of a guard whose record is complete."""
     payload = complete.replay.payload
@@ -167,6 +171,7 @@ def found(complete: tenure.AlreadyComplete) -> Fields:
 _FAILURES: list[tuple[Any, str]] = [
     ((Thrown, tenure.Unsure), "failed"),
     ((Interrupt, asyncio.CancelledError), "cancelled"),
+    (tenure.RetryLater, "retry_later"),
     (tenure.AlreadyInProgress, "in_progress"),
     (tenure.FingerprintMismatch, "mismatch"),
     (tenure.LeaseLost, "lost"),
@@ -189,6 +194,9 @@ def failure_of(error: BaseException, step: Fields) -> Fields:
     fields: Fields = {"outcome": name, "message": ": ".join(map(repr, causes))[:2000]}
     if isinstance(error, tenure.AlreadyInProgress):
         fields["expired"] = error.expired
+    if isinstance(error, tenure.RetryLater):
+        fields["delay_ms"] = round(error.delay * 1000)
+        fields["cause"] = failure_of(error.cause, step)["outcome"]
     if isinstance(error, tenure.OutcomeUnknown) and error.attempt is not None:
         fields["attempt"] = error.attempt
     if isinstance(error, tenure.NotRecorded) and name != "unencodable":

@@ -180,12 +180,16 @@ class _Savepoint(AsyncAdapter):
         return self._outer.error_code(error)
 
 
+def in_django_transaction() -> bool:
+    """Whether the caller is inside a transaction of Django, other than a test's."""
+    is_loaded = "django.db.backends.base.base" in sys.modules
+    return is_loaded and bool(_adapter("django").has_open_transaction())
+
+
 def warn_in_django_transaction(scope: str) -> None:
     """Warns, once in a process, of a record that is completed before its effect has committed."""
     global _has_warned
-    if _has_warned or "django.db.backends.base.base" not in sys.modules:
-        return
-    if _adapter("django").has_open_transaction():
+    if not _has_warned and in_django_transaction():
         _has_warned = True
         log.warning(
             "an action in %s has returned inside a Django transaction. If that rolls back, its "

@@ -76,6 +76,10 @@ class Ledger:
         with self._lock:
             return bool(self._running or self._pending or self._committed or self._blocked)
 
+    def is_blocked_by(self, error: BaseException) -> bool:
+        with self._lock:
+            return any(error is blocker for blocker in self._blocked.values())
+
     def is_pending(self) -> bool:
         return bool(self._pending)
 

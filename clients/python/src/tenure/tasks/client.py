@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import builtins
 import functools
+import math
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
@@ -43,7 +44,9 @@ from tenure.commands import (
     key_text,
     milliseconds,
     new_attempt,
+    seconds,
 )
+from tenure.consuming import DUPLICATE, Consumed, Consumption
 from tenure.defaults import LEASE, WAIT
 from tenure.ending import Ending
 from tenure.errors import AlreadyComplete, TenureError
@@ -115,10 +118,10 @@ class AsyncClient(Settings):
     async def aclose(self) -> None:
         """Closes the client's connections, after waiting until the results of finished actions are
         stored or their retries end (``record_within``). It does not wait for running actions or
-        open SQL transactions. Waiting ``lock`` calls raise :class:`Unavailable`, and meanwhile so
-        do new ones, except inside a running block or action. Running lock blocks and cleanup
-        requests get up to ``close_timeout`` (3 seconds by default) to finish. The client can be
-        used again afterwards."""
+        open SQL transactions. Waiting ``lock`` calls raise :class:`Unavailable`, and waiting
+        ``consume`` calls :class:`RetryLater`. Meanwhile so do new ones, except inside a running
+        block or action. Running lock blocks and cleanup requests get up to ``close_timeout``
+        (3 seconds by default) to finish. The client can be used again afterwards."""
         connections = self._connections()
         with self._keeper.closing() as until:
             await connections.drive(self._keeper.wait_for_locks(until))
@@ -633,6 +636,65 @@ class AsyncClient(Settings):
                 return Ran(value)
             finally:
                 run.close()
+
+    async def consume(
+        self,
+        scope: str,
+        key: Key,
+        action: Callable[[], Awaitable[object]],
+        *,
+        wait: Duration | None = None,
+        lease: Duration = LEASE,
+        ttl: Duration | None = None,
+        fingerprint: str | None = None,
+        on_error: Ending | None = None,
+        timeout: Duration | None = None,
+        max_hold: Duration | None = None,
+    ) -> Consumed:
+        """Runs ``action`` for a queue's message, unless it has already completed for this scope and
+        key. When the call returns, the message is done: acknowledge it. The action's value is
+        ignored, and :func:`current_lease` returns its lease.
+
+        Unlike :meth:`once`, the call waits through another caller's lease, an outage and every
+        refusal of the cluster, so that these never use up the message's delivery attempts. ``wait``
+        limits that time from the start of the call, but never interrupts the action. 0 makes one
+        try, and the default is no limit. After ``wait``, or if the client is closed meanwhile, the
+        call raises :class:`RetryLater`.
+
+        An exception from ``action`` propagates, and ends the lease as in :meth:`once`. But if it
+        is, or wraps, the loss of this call's lease or its busy receipt, the call tries again with
+        ``may_have_run``, for up to three runs. An action that stops early must raise: once it has
+        returned, it never runs again in this call. If the cluster cannot store that within one
+        ``lease``, the call still returns, with ``recorded`` set to false.
+
+        Raises :class:`FingerprintMismatch` if the key was completed for a different message, and
+        :class:`InvalidArgument`, whose ``field`` is "key" for an invalid key. Transactions must
+        begin and end inside the action: the call raises :class:`InvalidArgument` inside an open
+        Django transaction, and :class:`ReceiptError` if a receipt has not committed when the action
+        returns. The other options are those of :meth:`once`.
+        """
+        given = Given(lease=lease, ttl=ttl, timeout=timeout, on_error=on_error, max_hold=max_hold)
+        limit = math.inf if wait is None or wait == math.inf else seconds(wait, "wait")
+        name, drive = (scope, key_text(key), fingerprint), self._connections().drive
+        call = Consumption(self._keeper, name, self._options(given), limit)
+        while True:
+            with self._cluster.watch("once", scope, name[1]) as watch:
+                try:
+                    holding = await drive(call.acquire(watch))
+                    if holding is None:
+                        return DUPLICATE
+                    try:
+                        leases = (AsyncLease._of(holding, self._connections),)
+                        refuse_unstarted(await act(leases, action))
+                    except GeneratorExit:
+                        raise
+                    except BaseException as error:
+                        if not await drive(call.retries_after(error)):
+                            raise
+                    else:
+                        return await drive(call.record())
+                finally:
+                    call.end_run()
 
     @overload
     async def once_many(
