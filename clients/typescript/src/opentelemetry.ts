@@ -47,6 +47,8 @@ const FAULTS = [
   "response_broken",
 ];
 const CALL = createContextKey("tenure.call");
+/** The key of `suppressTracing` in `@opentelemetry/core`, which a program need not have installed. */
+const SUPPRESS_TRACING = createContextKey("OpenTelemetry SDK Context Key SUPPRESS_TRACING");
 
 /** The options of {@link instrument}. */
 export interface InstrumentOptions {
@@ -209,10 +211,15 @@ class Sender implements Trace {
     }
     this.instruments.harmless(() => {
       if (first.span !== this.span && this.span.isRecording()) {
-        this.span.addLink({ context: first.span.spanContext() });
+        // The SDKs for an API before 1.9 cannot add a link.
+        (this.span as Partial<Span>).addLink?.({ context: first.span.spanContext() });
       }
     });
     return first;
+  }
+
+  uninstrumented<T>(send: () => T): T {
+    return context.with(context.active().setValue(SUPPRESS_TRACING, true), send);
   }
 }
 

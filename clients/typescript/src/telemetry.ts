@@ -38,4 +38,6 @@ export interface Trace {
   readonly traceparent: string;
   /** Joins a batch whose trace so far is `first`, and returns the trace of the batch. */
   join(first: Trace | undefined): Trace;
+  /** Calls `send`, whose request an instrumentation of `fetch` then gives no second header. */
+  uninstrumented<T>(send: () => T): T;
 }

@@ -358,9 +358,9 @@ export class Lane {
           method: "POST",
           path: isLookup ? LOOKUP_PATH : "/v1/batch",
           body: `{"commands":[${commands}]}`,
-          traceparent: trace?.traceparent,
+          trace,
         }
-      : { method: first.method, path: first.path, body, traceparent: trace?.traceparent };
+      : { method: first.method, path: first.path, body, trace };
     const sentAt = now();
     const flight = this.#http.send(address, request, longestMs, first.waits);
     const trip = { flight, address, sentAt, wanted: tickets.length };

@@ -102,16 +102,13 @@ class Connection {
     });
   }
 
-  send(
-    { body, method, path, traceparent }: Request,
-    credential: string | undefined,
-  ): Flight<Response> {
+  send({ body, method, path, trace }: Request, credential: string | undefined): Flight<Response> {
     let head = `${method} ${path} HTTP/1.1\r\nhost: ${this.#host}\r\naccept: application/json\r\n`;
     if (credential !== undefined) {
       head += `authorization: Bearer ${credential}\r\n`;
     }
-    if (traceparent !== undefined) {
-      head += `traceparent: ${traceparent}\r\n`;
+    if (trace !== undefined) {
+      head += `traceparent: ${trace.traceparent}\r\n`;
     }
     if (body !== undefined) {
       const length = String(Buffer.byteLength(body));

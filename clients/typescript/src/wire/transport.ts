@@ -1,5 +1,6 @@
 /** What carries a request to a node and its answer back: `fetch`, or the sockets of `sockets.ts`. */
 
+import type { Trace } from "../telemetry.js";
 import type { Address } from "./route.js";
 
 /** Most bytes of an answer's body: 8 MiB of payloads in base64, and some reserve. */
@@ -9,7 +10,7 @@ export interface Request {
   readonly method: string;
   readonly path: string;
   readonly body?: string | undefined;
-  readonly traceparent?: string | undefined;
+  readonly trace?: Trace | undefined;
 }
 
 export interface Response {
@@ -50,14 +51,14 @@ export type Fetch = (
 }>;
 
 export function overFetch(fetch: Fetch): Transport {
-  return (address, { body, method, path, traceparent }, credential) => {
+  return (address, { body, method, path, trace }, credential) => {
     const stop = new AbortController();
     const send = async (): Promise<Response> => {
       const response = await fetch(address + path, {
         method,
         headers: {
           accept: "application/json",
-          ...(traceparent !== undefined && { traceparent }),
+          ...(trace !== undefined && { traceparent: trace.traceparent }),
           ...(credential !== undefined && { authorization: `Bearer ${credential}` }),
           ...(body !== undefined && { "content-type": "application/json" }),
         },
@@ -69,7 +70,7 @@ export function overFetch(fetch: Fetch): Transport {
       return { status, headers, text: await readText(response.body) };
     };
     return {
-      answer: send(),
+      answer: trace?.uninstrumented(send) ?? send(),
       cancel: (why) => {
         stop.abort(why);
       },
