@@ -109,7 +109,10 @@ export function isDecided(status: number, body: Body): boolean {
 
 /** Sends a request, with retries, until an answer settles the call or the deadline passes. */
 export function deliver(call: Call, cluster: Cluster, limits: Limits): Promise<Reply> {
-  return new Delivery(call, cluster, limits).start();
+  const delivery = new Delivery(call, cluster, limits);
+  return call.isOfLock === true && limits.waitMs > 0
+    ? cluster.lockTurns.count(delivery.start.bind(delivery))
+    : delivery.start();
 }
 
 class Delivery implements Send {
@@ -207,7 +210,7 @@ class Delivery implements Send {
       this.to = this.#isRetry ? undefined : near;
       let restMs = this.to === undefined && first === undefined ? route.restMs(route.pick()) : 0;
       if (restMs === 0) {
-        const turn = first === undefined && this.#needsTurn ? await this.#takeTurn() : undefined;
+        const turn = first === undefined && this.#mayTakeTurn ? await this.#takeTurn() : undefined;
         const waitLeftMs = first ? waitMs : this.#waitLeftMs;
         const reserveMs = this.to === undefined ? 0 : Math.max(0, this.deadline - nearUntil);
         this.deadline -= reserveMs;
@@ -273,13 +276,20 @@ class Delivery implements Send {
 
   /** Whether the call has a position in a lock's queue to keep, and no connection for a long wait. */
   get #needsTurn(): boolean {
+    return this.#call.repeat !== "read" && this.#mayTakeTurn;
+  }
+
+  get #mayTakeTurn(): boolean {
     const { isOfLock, repeat } = this.#call;
-    return isOfLock === true && repeat !== "read" && this.#waits.isFull && this.#waitLeftMs > 0;
+    const isEligible =
+      isOfLock === true && (repeat !== "read" || !this.#cluster.lockTurns.isCrowded);
+    return isEligible && this.#waits.isFull && this.#waitLeftMs > 0;
   }
 
   /** The lock may be free, so a waiter queues for a connection only after a try without a wait. */
   #takeTurn(): Promise<Turn | undefined> {
-    return this.#cluster.lockTurns.take(this.#wasHeld ? this.#waitLeftMs : 0, this.signal);
+    const queues = this.#wasHeld && this.#needsTurn;
+    return this.#cluster.lockTurns.take(queues ? this.#waitLeftMs : 0, this.signal);
   }
 
   encode(): string | undefined {

@@ -150,7 +150,7 @@ export class Cluster {
     this.lockConnections = count(settings.lockConnections, "lockConnections");
     const forTurns = Math.ceil(this.lockConnections / TURNS_PART);
     this.lockWaits = lane(Math.floor(this.lockConnections * (1 - 1 / TURNS_PART)));
-    this.lockTurns = new Turns(lane(forTurns), forTurns);
+    this.lockTurns = new Turns(lane(forTurns), forTurns, this.lockConnections);
     this.closeTimeoutMs = duration(settings.closeTimeoutMs, "closeTimeoutMs");
     this.heartbeatThread = settings.heartbeatThread;
     this.recordWithinMs = duration(settings.recordWithinMs, "recordWithinMs");

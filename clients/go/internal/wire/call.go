@@ -91,6 +91,10 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 	d := delivery{Cluster: c, call: call, pause: defaults.PauseMin, waitsUntil: time.Now().Add(call.Wait)}
 	d.deadline = d.waitsUntil.Add(call.Timeout)
 	d.mustWait = call.Op == OpWait || call.Queues
+	if call.Queues && call.Wait > 0 {
+		c.turns.calls.Add(1)
+		defer c.turns.calls.Add(-1)
+	}
 	d.mayShare = true
 	d.expires = call.Op == OpAcquire && call.Command.NotAfterMs == 0
 	if c.near != nil && call.Op != OpPurge {
@@ -211,10 +215,10 @@ func (d *delivery) awaitTurn(ctx context.Context) {
 	case d.queuePlaces <- struct{}{}:
 		d.turn, d.hasPlace = defaults.RequestWaitMax, true
 	default:
-		if !d.wasHeld {
+		if !d.wasHeld || !d.takesTurns() {
 			left = 0
 		}
-		if d.takesTurns() {
+		if d.takesTurns() || !d.turns.isCrowded() {
 			d.turn = d.turns.take(ctx, left)
 		}
 	}

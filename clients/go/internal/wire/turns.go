@@ -8,6 +8,7 @@ import (
 
 // Only a waiter that is at the node gets a lock, but the node keeps its position for 10 s between two
 // requests. So the waiters that find no connection for a long wait take turns at a few more.
+// Watchers have no position to keep. They use these connections only while every call can have one.
 const (
 	// turnRound is the time in which each of these waiters should get a turn.
 	turnRound        = 3 * time.Second
@@ -18,7 +19,10 @@ type turns struct {
 	lane
 	places  chan struct{} // one for each connection in use; senders queue in order
 	waiters atomic.Int64  // with or without a place
+	calls   atomic.Int64  // the waiters and watchers, on any connection or none
 }
+
+func (t *turns) isCrowded() bool { return t.calls.Load() > queueConnections+turnConnections }
 
 // take waits up to patience for a place, and returns the length of the turn, or 0 without a place.
 func (t *turns) take(ctx context.Context, patience time.Duration) time.Duration {

@@ -1,6 +1,7 @@
 /**
  * Only a waiter that is at the node gets a lock, but the node keeps its position for 10 s between two
  * requests. So the waiters that find no connection for a long wait take turns at a few more.
+ * Watchers have no position to keep. They use these connections only while every call can have one.
  */
 
 import { Semaphore } from "../semaphore.js";
@@ -19,11 +20,25 @@ export interface Turn {
 
 export class Turns {
   readonly #places = new Semaphore();
+  /** The waiters and watchers, on any connection or none. */
+  #calls = 0;
 
   constructor(
     readonly lane: Lane,
     private readonly connections: number,
+    /** These connections together with those for long waits. */
+    private readonly limit: number,
   ) {}
+
+  get isCrowded(): boolean {
+    return this.#calls > this.limit;
+  }
+
+  /** Counts a waiter or a watcher until its call ends. */
+  count<T>(call: () => Promise<T>): Promise<T> {
+    this.#calls += 1;
+    return call().finally(() => (this.#calls -= 1));
+  }
 
   /** Waits in order for a connection. Undefined after `patienceMs`. An abort throws its reason. */
   async take(patienceMs: number, signal: AbortSignal | undefined): Promise<Turn | undefined> {
