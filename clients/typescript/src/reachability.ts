@@ -8,7 +8,9 @@ import { isOutage } from "./outage.js";
 import { type Timer, inBackground } from "./timers.js";
 
 const PROBE_MS = 1000;
-/** The first probe follows a failure after this part of the client's timeout. */
+/** The time for the probe that confirms a long outage, after others have failed throughout it. */
+const CONFIRM_MS = 250;
+/** The first probe follows the start of an outage after this part of the client's timeout. */
 const FIRST_PROBE_PART = 10;
 /** Without a request for this long, nobody needs the probes. */
 const IDLE_MS = 60_000;
@@ -23,6 +25,7 @@ interface Outage {
   readonly since: number;
   readonly stop: AbortController;
   isLong: boolean;
+  hasProbeFailed?: boolean;
   next?: Timer;
 }
 
@@ -69,10 +72,11 @@ export class Reachability {
     this.#neededAt = performance.now();
   }
 
-  noteFailure(): void {
+  /** A call has failed, after it had tried for `ms`. */
+  noteFailure(ms: number): void {
     if (this.#outage === undefined) {
-      this.#outage = { since: performance.now(), stop: new AbortController(), isLong: false };
-      this.#schedule(this.#outage, this.cluster.timeoutMs / FIRST_PROBE_PART);
+      this.#outage = { since: performance.now() - ms, stop: new AbortController(), isLong: false };
+      this.#schedule(this.#outage, Math.max(1, this.cluster.timeoutMs / FIRST_PROBE_PART - ms));
     }
   }
 
@@ -99,7 +103,8 @@ export class Reachability {
     const began = performance.now();
     // A probe may use what is left of the client's timeout, so a slow cluster counts as reachable.
     const leftMs = outage.since + cluster.timeoutMs - began;
-    const timeoutMs = Math.max(leftMs, PROBE_MS);
+    const confirms = outage.hasProbeFailed === true && !outage.isLong;
+    const timeoutMs = Math.max(leftMs, confirms ? CONFIRM_MS : PROBE_MS);
     const limits = cluster.limits({ timeoutMs, signal: outage.stop.signal });
     const hasFailed = await get(cluster, { scope, key: "probe" }, false, limits).then(
       () => false,
@@ -112,6 +117,7 @@ export class Reachability {
       this.reset();
       return;
     }
+    outage.hasProbeFailed = true;
     if (leftMs <= 0 && !outage.isLong) {
       outage.isLong = true;
       this.onLongOutage();

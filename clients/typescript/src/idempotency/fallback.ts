@@ -98,6 +98,7 @@ export class Fallback {
       return undefined;
     }
     this.#isProbing ||= isProbe;
+    const began = performance.now();
     try {
       const lease = await within(send(), waitMs + this.#timeoutMs, undefined);
       if (lease === undefined) {
@@ -107,7 +108,7 @@ export class Fallback {
       return lease;
     } catch (error) {
       if (isOutage(error)) {
-        this.#open(error, isProbe);
+        this.#open(error, isProbe, began);
         return undefined;
       }
       // After a wait, the error may be the disconnect of the request's client.
@@ -163,9 +164,10 @@ export class Fallback {
       (error: unknown) => error,
     );
     if (this.#probeAt === undefined) {
+      const began = performance.now();
       const error = await within(ended, this.#timeoutMs, "late");
       if (error === "late" || isOutage(error)) {
-        this.#open(error === "late" ? this.#timedOut() : error, false);
+        this.#open(error === "late" ? this.#timedOut() : error, false, began);
       }
     }
   }
@@ -208,8 +210,9 @@ export class Fallback {
     return new Unavailable(`no response within ${String(this.#timeoutMs)} ms`);
   }
 
-  #open(cause: unknown, isProbe: boolean): void {
-    this.#places.reachability.noteFailure();
+  #open(cause: unknown, isProbe: boolean, began: number): void {
+    // The rest of the call's time may have been a wait for another holder.
+    this.#places.reachability.noteFailure(Math.min(performance.now() - began, this.#timeoutMs));
     if (isProbe || this.#probeAt === undefined) {
       this.#probeAt = performance.now() + this.#cooldownMs;
       this.log.warn(
