@@ -65,8 +65,8 @@ type Adapter[Tx any] struct {
 	Exec func(ctx context.Context, tx Tx, statement string, values ...any) (int64, error)
 	// ErrorCode is optional. It returns an error's SQLSTATE on PostgreSQL and its number on MySQL,
 	// or "". The default knows the errors of pgx, lib/pq and go-sql-driver/mysql, also when wrapped
-	// with a single %w. A failed commit has an unknown outcome, unless its code means a
-	// serialization failure, a deadlock or a constraint violation.
+	// or joined. A failed commit has an unknown outcome, unless its code means a serialization
+	// failure, a deadlock or a constraint violation.
 	ErrorCode func(error) string
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"reflect"
 	"strconv"
@@ -103,11 +102,19 @@ func (m mySQL) Sweep(ctx context.Context, tx Tx, olderThan time.Duration, batch 
 }
 
 // Code uses reflection, because the driver's error has its number in a field, and no method for it.
-func (mySQL) Code(err error) string {
-	for ; err != nil; err = errors.Unwrap(err) {
-		if value := reflect.Indirect(reflect.ValueOf(err)); value.Kind() == reflect.Struct {
-			if number := value.FieldByName("Number"); number.CanUint() {
-				return strconv.FormatUint(number.Uint(), 10)
+func (m mySQL) Code(err error) string {
+	if value := reflect.Indirect(reflect.ValueOf(err)); value.Kind() == reflect.Struct {
+		if number := value.FieldByName("Number"); number.CanUint() {
+			return strconv.FormatUint(number.Uint(), 10)
+		}
+	}
+	switch wrapper := err.(type) {
+	case interface{ Unwrap() error }:
+		return m.Code(wrapper.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, inner := range wrapper.Unwrap() {
+			if code := m.Code(inner); code != "" {
+				return code
 			}
 		}
 	}
