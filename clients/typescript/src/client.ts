@@ -16,6 +16,7 @@ import type {
 import { type CallOptions, type Cluster, type Limits, duration } from "./cluster.js";
 import { type Codec, json } from "./codec.js";
 import { type Command, type Key, keyText, newAttempt } from "./commands.js";
+import { type ConsumeOptions, type Consumed, Consumers } from "./consume.js";
 import { WAIT_MS } from "./defaults.js";
 import { AlreadyComplete, type TenureError } from "./errors.js";
 import { Lease } from "./lease.js";
@@ -46,12 +47,14 @@ import { attend, soon } from "./timers.js";
 export class Client implements AsyncDisposable {
   readonly #cluster: Cluster;
   readonly #codec: Codec;
+  readonly #consumers: Consumers;
   readonly #locks: Locks;
   readonly #queues = new Queues();
 
   constructor(endpoints?: string | readonly string[], options: ClientOptions = {}) {
     this.#cluster = openCluster(endpoints, options);
     this.#codec = options.codec ?? json;
+    this.#consumers = new Consumers(this.#cluster, this.#codec);
     this.#locks = new Locks(this.#cluster);
   }
 
@@ -144,6 +147,30 @@ export class Client implements AsyncDisposable {
     return telemetry.call({ operation: "once", scope, key }, fn, (action) =>
       this.once(scope, key, action, options),
     );
+  }
+
+  /**
+   * Runs `fn` for a queue's message, unless a record says that the message is done. When this
+   * resolves, acknowledge the message. The value of `fn` is ignored.
+   *
+   * Unlike {@link once}, the call waits through a held lease, an outage and every refusal of the
+   * cluster. After `waitMs`, or when the client is closed, it throws `RetryLater`. Its only other
+   * errors are `FingerprintMismatch`, `InvalidArgument`, {@link Lease.receiptError}, the reason of
+   * `signal`, and the error of `fn`.
+   *
+   * An error of `fn` ends the lease as in `once`. If `fn` has only stopped because its lease was
+   * lost or its receipt was busy, it runs again with `mayHaveRun`, up to three times in all. After
+   * `fn` has returned, it never runs again in this call, and a failure to record that is no error:
+   * see {@link Consumed.recorded}. So an `fn` that stops early must throw. Begin and end each
+   * transaction inside `fn`.
+   */
+  async consume(
+    scope: string,
+    key: Key,
+    fn: (lease: Lease) => unknown,
+    options: ConsumeOptions = {},
+  ): Promise<Consumed> {
+    return this.#consumers.consume(scope, key, fn, options);
   }
 
   /**
@@ -401,7 +428,8 @@ export class Client implements AsyncDisposable {
    * lost. It does not wait for running `once` actions. It cancels {@link holders} and waiting
    * {@link lock} calls, including later ones: see the client's `closeTimeoutMs`. Until it resolves, a
    * running lock function or action can still take a lock, except the action of `onceTogether`, or
-   * one that began before the client's first `lock`.
+   * one that began before the client's first `lock`. A waiting {@link consume} throws `RetryLater`,
+   * and a later one makes only one try.
    */
   async close(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<void> {
     const { closeTimeoutMs, log, recordings } = this.#cluster;
@@ -409,6 +437,7 @@ export class Client implements AsyncDisposable {
       options.timeoutMs === undefined ? Infinity : duration(options.timeoutMs, "timeoutMs");
     const began = performance.now();
     this.#cluster.pending.isClosing = true;
+    this.#consumers.close();
     await this.#locks.close(timeoutMs);
     // A call that was aborted just now has yet to begin its cleanup.
     await new Promise<void>(soon);

@@ -84,15 +84,22 @@ function endingByCause(cause: Cause, facts: Facts): Ending {
  * It goes by names: a program that both imports and requires this package has two copies of a class.
  */
 export function causeOf(thrown: unknown, signal?: AbortSignal): Cause {
-  let cause: Cause = signal?.aborted === true ? "cut_off" : "failed";
+  const names = new Set(chainOf(thrown).values());
+  if (names.has("Unsure")) {
+    return "unsure";
+  }
+  const isCut = signal?.aborted === true || names.has("AbortError") || names.has("TimeoutError");
+  return isCut ? "cut_off" : "failed";
+}
+
+/** An error and all that it wraps, each with its name. */
+export function chainOf(thrown: unknown): Map<unknown, unknown> {
+  const names = new Map<unknown, unknown>();
   const found = new Set([thrown]);
   for (const one of found) {
     try {
       const { name, ...inner } = partsOf(one);
-      if (name === "Unsure") {
-        return "unsure";
-      }
-      cause = name === "AbortError" || name === "TimeoutError" ? "cut_off" : cause;
+      names.set(one, name);
       Object.values(inner)
         .flat()
         .forEach((error) => found.add(error));
@@ -100,7 +107,7 @@ export function causeOf(thrown: unknown, signal?: AbortSignal): Cause {
       // A getter of the error has thrown.
     }
   }
-  return cause;
+  return names;
 }
 
 function partsOf(thrown: unknown): Record<string, unknown> {

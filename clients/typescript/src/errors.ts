@@ -212,6 +212,23 @@ export class AlreadyInProgress extends TenureError {
 }
 
 /**
+ * `consume` could not process a message within its `waitMs`, through no fault of the message. Have
+ * the message delivered again after `delayMs`, which is from 1 to 5 s, without counting an attempt.
+ * `cause` is the last obstacle, such as {@link AlreadyInProgress} or {@link Unavailable}.
+ */
+export class RetryLater extends TenureError {
+  override readonly name = "RetryLater";
+  declare readonly cause: TenureError;
+
+  constructor(
+    readonly delayMs: number,
+    cause: TenureError,
+  ) {
+    super(`deliver the message again in ${String(delayMs)} ms: ${cause.message}`, { cause });
+  }
+}
+
+/**
  * No lease was granted, because an earlier call has completed the record. `replay` has the stored
  * result, if there is one, or a marker for a dropped result (see {@link Payload}).
  */

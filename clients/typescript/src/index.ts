@@ -83,6 +83,7 @@ export {
   type Release,
   newAttempt,
 } from "./commands.js";
+export type { ConsumeOptions, Consumed } from "./consume.js";
 export type { Cause, Ending } from "./ending.js";
 export * from "./errors.js";
 export { fingerprint, portableFingerprint } from "./fingerprint.js";

@@ -66,8 +66,8 @@ export type EndOptions = Pick<CallOptions, "timeoutMs">;
  * Disposal cannot tell whether the block threw. So unless you called `complete` or `release`, it
  * ends the lease as if the action had failed: see {@link end}.
  *
- * `once`, `onceMany`, `onceTogether` and the middleware store the result and end their leases for
- * you. Do not complete or dispose of those leases.
+ * `once`, `consume`, `onceMany`, `onceTogether` and the middleware store the result and end their
+ * leases for you. Do not complete or dispose of those leases.
  */
 export class Lease implements AsyncDisposable {
   readonly scope: string;
@@ -329,6 +329,12 @@ export class Lease implements AsyncDisposable {
     this.keep();
     const limits = this.#cluster.limits({ timeoutMs });
     return await this.#record({ do: "complete", scope, key, token, payload, ttlMs }, limits);
+  }
+
+  /** @internal Whether the cluster has confirmed the complete, or a heartbeat has seen it. */
+  get isRecorded(): boolean {
+    const { currentToken, reason } = this.#beats.deadline.lost ?? {};
+    return this.#isCompleted || (reason === "completed" && currentToken === this.token);
   }
 
   /** @internal */

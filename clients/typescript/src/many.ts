@@ -81,9 +81,10 @@ export interface ManyOutcome<T> {
   readonly outcomes: readonly ItemOutcome<T>[];
   /**
    * The number of leading items that are done. A consumer may acknowledge these items, and must
-   * have the rest redelivered. An item whose result is too large or cannot be encoded counts even
-   * if its record is not complete yet. Items that joined a request's transaction count before it
-   * commits.
+   * have the rest redelivered: in Kafka, seek back to the first of them. An item with a permanent
+   * error, such as `FingerprintMismatch`, is never done, so dead-letter it and move on. An item whose
+   * result is too large or cannot be encoded counts even if its record is not complete yet. Items
+   * that joined a request's transaction count before it commits.
    */
   readonly committable: number;
 }

@@ -120,6 +120,10 @@ export interface Role {
   readonly warnsOfLoss?: boolean;
   /** Whether the action may continue after a loss. */
   readonly hidesLoss?: boolean;
+  /** Whether the wrapper reports its wait to the observer, because it makes several acquires. */
+  readonly hidesWait?: boolean;
+  /** Whether the wrapper has run the action before, even if no record shows that. */
+  readonly hasRun?: boolean;
   readonly onRetry?: Limits["onRetry"];
   readonly lock?: { readonly limit: number; readonly holder: string; readonly waitMs: number };
 }
@@ -237,7 +241,14 @@ export class Run<T> implements Patience {
     const leaseMs = this.#leaseMs;
     const { sendTimeoutMs } = cluster;
     const { fingerprint, maxHoldMs, onError, ttlMs } = this.#options;
-    const { hidesAttempt = false, hidesLoss, lock, onRetry, warnsOfLoss } = this.#role;
+    const {
+      hasRun = false,
+      hidesAttempt = false,
+      hidesLoss,
+      lock,
+      onRetry,
+      warnsOfLoss,
+    } = this.#role;
     const { holder } = lock ?? cluster;
     const knownTo = hidesAttempt
       ? "nobody"
@@ -271,7 +282,7 @@ export class Run<T> implements Patience {
             scope,
             key,
             leaseMs,
-            acquired: answer,
+            acquired: hasRun && answer.tookOver === null ? { ...answer, resumed: true } : answer,
             sentAt,
             fingerprint,
             codec: this.#codec,
@@ -288,7 +299,7 @@ export class Run<T> implements Patience {
 
   /** Tells the observer that the wait is over. */
   waited(): void {
-    if (this.waitMs > 0) {
+    if (this.waitMs > 0 && this.#role.hidesWait !== true) {
       this.#cluster.happened("waited", this.#scope, performance.now() - this.began);
     }
   }

@@ -4,10 +4,12 @@
  */
 
 import assert from "node:assert/strict";
-import { execFileSync, spawnSync } from "node:child_process";
+import { execFileSync, spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { after, test } from "node:test";
 
+import { Payload } from "../src/index.js";
 import { startTestCluster } from "../src/testing.js";
 import { useDatabase } from "./database.js";
 
@@ -37,7 +39,7 @@ const sendMail = (order: string) =>
     lease.mayHaveRun && (await mailbox.sent()).includes(order) ? "found" : mailbox.send(order),
   );
 const without = (order: string) => client.once("without", order, () => mailbox.send(order));
-const consumer = async () => ({ value: await consume() });
+const consumer = async () => ({ value: await consumeBatches() });
 const runs = { pay, addPoints, sendMail, without, consumer };
 const [run = "", order = ""] = process.argv.slice(2);
 console.log((await runs[run as keyof typeof runs](order)).value);
@@ -131,4 +133,28 @@ test("a consumer that dies after an effect, or after a commit, sends each mail o
     offset: number;
   };
   assert.deepEqual([mails.length, new Set(mails).size, offset], [12, 12, 30]);
+});
+
+test("a consumer seeks back to a held message, and moves on after a permanent error", async (t) => {
+  const FILE = `${FOLDER}/held-${String(process.pid)}.json`;
+  const other = cluster.client();
+  await other.acquire("orders", "held");
+  const mark = { ...Payload.ofJson(0), type: "application/vnd.tenure.no-result" };
+  await other.withLease("orders", "not kept", (lease) => lease.complete(mark));
+  const MESSAGES = "a,a=other payload,not kept, ,held,b";
+  const consumer = spawn(process.execPath, [`${FOLDER}/recipes.js`, "consumer"], {
+    env: { ...process.env, FILE, MESSAGES },
+    stdio: ["ignore", "ignore", "pipe"],
+  });
+  t.after(() => consumer.kill("SIGKILL"));
+  const exited = once(consumer, "exit");
+  assert.match(String(await once(consumer.stderr, "data")), /retrying 4/);
+  await cluster.advance(31_000);
+  assert.deepEqual(await exited, [0, null]);
+  assert.deepEqual(JSON.parse(readFileSync(FILE, "utf8")), {
+    payments: [],
+    mails: ["a", "b", "held"],
+    offset: 6,
+    dead: [1, 3],
+  });
 });

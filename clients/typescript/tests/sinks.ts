@@ -13,6 +13,7 @@ interface Effects {
   payments: string[];
   mails: string[];
   offset: number;
+  dead?: number[];
 }
 
 const { FATE, FILE = "", LIVES = "1" } = process.env;
@@ -73,10 +74,31 @@ export const mailbox = {
 
 export const accountOf = (request: IncomingMessage) => request.headers["x-account"]?.toString();
 
-/** A partition of 30 messages, in which each of 12 orders comes several times. */
-const MESSAGES = Array.from({ length: 30 }, (_, place) => ({ id: `order-${String(place % 12)}` }));
+interface Message {
+  readonly id: string;
+  readonly body: string;
+  readonly offset: number;
+}
+
+/** A partition. By default it has 30 messages, in which each of 12 orders comes several times. */
+const MESSAGES = (
+  process.env["MESSAGES"]?.split(",") ??
+  Array.from({ length: 30 }, (_, place) => `order-${String(place % 12)}`)
+).map((text, offset): Message => ({ id: text.replace(/=.*/, ""), body: text, offset }));
+
+/** As in Kafka, a poll goes on after the last poll, whatever was committed. */
+let position: number | undefined;
+let done: number | undefined;
 
 export const topic = {
-  poll: () => effect(({ offset }) => MESSAGES.slice(offset, offset + 16)),
-  commit: (count: number) => effect((effects) => (effects.offset += count)),
+  poll: () =>
+    effect(({ offset }) => {
+      const messages = MESSAGES.slice((position ??= offset), position + 16);
+      position += messages.length;
+      return messages;
+    }),
+  seek: (offset: number) => (position = offset),
+  markDone: ({ offset }: Message) => (done = offset + 1),
+  commit: () => effect((effects) => (effects.offset = done ?? effects.offset)),
+  deadLetter: ({ offset }: Message) => effect((effects) => (effects.dead ??= []).push(offset)),
 };

@@ -84,6 +84,12 @@ export async function joinOrBegin<T>(
   }, isolation);
 }
 
+/** Whether the running code is inside a request's transaction, or one of `withTransaction`. */
+export function isInTransaction(): boolean {
+  const isOpen = ({ lifetime }: Open) => !lifetime.hasEnded;
+  return [Joinable.current ?? [], ordinary.current ?? []].flat().some(isOpen);
+}
+
 /** The transaction of the request that the running code is part of, unless it has committed. */
 export function requestsTransaction(fits: (database: Database) => boolean): Joinable | undefined {
   const request = Joinable.ofHandler;

@@ -89,6 +89,14 @@ const STEPS: Record<string, Perform | undefined> = {
     }
   },
 
+  consume: async (step, signal, { make }) => {
+    const action = async (lease: Lease) => make((await act(step, [lease], signal)).value ?? "null");
+    const options = { ...optionsOf(step, signal), maxHoldMs: step.max_hold_ms };
+    const { client } = clientOf(step);
+    const { ran, recorded } = await client.consume(step.scope, step.key, action, options);
+    return ran ? { outcome: "ran", recorded } : { outcome: "replayed" };
+  },
+
   lease: async (step, signal) => {
     const block = async (lease: Lease): Promise<Ended> => {
       const { then, value = "null" } = await act(step, [lease], signal);

@@ -29,6 +29,10 @@ export function outcomeOf(error: unknown, show?: (value: unknown) => string): En
   if (error instanceof tenure.OutcomeUnknown) {
     return { outcome: "unknown", attempt: error.attempt, message };
   }
+  if (error instanceof tenure.RetryLater) {
+    const cause = outcomeOf(error.cause).outcome;
+    return { outcome: "retry_later", delay_ms: error.delayMs, cause, message };
+  }
   if (kind !== undefined) {
     return { outcome: kind, message };
   }
