@@ -25,6 +25,7 @@ type Client struct {
 	// flawedTypes has the result types that a warning has named.
 	flawedTypes sync.Map
 	early       earlyResults
+	waitLog     waitLog
 }
 
 // NewClient checks the configuration and makes a client. It connects at its first call.
@@ -49,10 +50,10 @@ func (c *Client) Close() error {
 	return c.Shutdown(context.Background())
 }
 
-// Shutdown refuses further acquires, cancels waiting [Client.Lock] calls, and waits until pending
-// results, releases and abandons have reached the cluster, or their retries have ended. Call it
-// before the process exits. It does not wait for running actions: they keep their leases, and can
-// still end them.
+// Shutdown refuses further acquires, cancels waiting [Client.Lock] and [Consume] calls, and waits
+// until pending results, releases and abandons have reached the cluster, or their retries have
+// ended. Call it before the process exits. It does not wait for running actions: they keep their
+// leases, and can still end them.
 //
 // It waits up to [Config.CloseTimeout] for running Lock callbacks, and for cancelled acquires to be
 // withdrawn. Meanwhile, a nested Lock call still works if it has the context of such a callback or

@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -258,6 +259,7 @@ func (c *Client) acquire(ctx context.Context, records wire.Command, o *options) 
 	}
 	call := c.newCall(ctx, wire.OpAcquire, command, o)
 	call.Wait, call.Queues, call.ExpiresEarly = o.wait, o.isLock, o.isUnresumable
+	call.Timeout = cmp.Or(o.acquireTimeout, call.Timeout)
 	if o.attempt != nil {
 		adoptOrphan(ctx, *o.attempt)
 	} else {

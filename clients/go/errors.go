@@ -12,8 +12,8 @@ import (
 	"tenure/internal/wire"
 )
 
-// The kinds of errors, for [errors.Is]. Test for [ErrNotRecorded] first, and then for [ErrUnknown],
-// because they wrap other kinds.
+// The kinds of errors, for [errors.Is]. Test for [ErrRetryLater] and [ErrNotRecorded] first, and then
+// for [ErrUnknown], because they wrap other kinds.
 var (
 	// ErrInProgress means that another caller holds the record or has locked its SQL receipt, or
 	// that the record waits for an operator. [InProgressError] has the details.

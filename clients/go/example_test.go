@@ -135,32 +135,90 @@ func ExampleNotRecordedError() {
 	// 100 <nil>
 }
 
-type Message struct{ ID string }
+type Message struct {
+	ID, Body string
+	Offset   int
+}
+
+func ExampleConsume() {
+	message := Message{ID: "order-1"}
+	handle := func(_ context.Context, m Message) error { fmt.Println("handling", m.ID); return nil }
+	ack := func(m Message) { fmt.Println("acknowledged", m.ID) }
+
+	for range 2 {
+		_, err := tenure.Consume(ctx, client, "mails", message.ID, func(ctx context.Context, _ *tenure.Lease) error {
+			return handle(ctx, message)
+		})
+		if err == nil {
+			ack(message)
+		}
+	}
+	// Output:
+	// handling order-1
+	// acknowledged order-1
+	// acknowledged order-1
+}
+
+// A partition is like one of Kafka: a poll goes on after the last poll, whatever was committed.
+type partition struct {
+	messages       []Message
+	position, done int
+	onSeek         func()
+}
+
+func (p *partition) Poll() (next []Message) {
+	next, p.position = p.messages[p.position:], len(p.messages)
+	return next
+}
+
+func (p *partition) SeekTo(m Message)     { p.position = m.Offset; p.onSeek() }
+func (p *partition) MarkDone(m Message)   { p.done = m.Offset + 1 }
+func (p *partition) Commit()              { fmt.Println("committed", p.done) }
+func (p *partition) DeadLetter(m Message) { fmt.Println("dead letter", m.Offset) }
 
 func ExampleOnceMany() {
-	messages := []Message{{"a"}, {"a"}, {"b"}, {"c"}}
-	handle := func(m Message) error {
-		if fmt.Println("handling", m.ID); m.ID == "b" {
-			return errors.New("no stock")
-		}
-		return nil
+	held := must(client.Lease(ctx, "orders", "held"))
+	notKept := &tenure.Payload{Type: "application/vnd.tenure.no-result"}
+	must(0, must(client.Lease(ctx, "orders", "not kept")).Complete(ctx, notKept))
+	topic := &partition{
+		messages: []Message{{"a", "", 0}, {"a", "other", 1}, {"not kept", "", 2}, {" ", "", 3}, {"held", "", 4}, {"b", "", 5}},
+		onSeek:   func() { held.Close() },
 	}
-	commit := func(count int) { fmt.Println("committed", count) }
+	handle := func(_ context.Context, m Message) error { fmt.Println("handling", m.ID); return nil }
 
-	outcomes, err := tenure.OnceMany(ctx, client, "orders", messages,
-		func(m Message) string { return m.ID },
-		func(ctx context.Context, m Message, _ *tenure.Lease) (struct{}, error) {
-			return struct{}{}, handle(m)
-		})
-	commit(outcomes.Committable()) // the next poll begins at the item that err is about
-
-	fmt.Println(err)
+	// Add the errors of your own action that no retry can fix.
+	isPermanent := func(err error) bool {
+		var refused *tenure.RefusedError
+		return errors.Is(err, tenure.ErrFingerprintMismatch) || errors.As(err, &refused) && refused.Field == "key"
+	}
+	for messages := topic.Poll(); len(messages) > 0; messages = topic.Poll() {
+		outcomes, _ := tenure.OnceMany(ctx, client, "orders", messages,
+			func(m Message) string { return m.ID },
+			func(ctx context.Context, m Message, _ *tenure.Lease) (struct{}, error) {
+				return struct{}{}, handle(ctx, m)
+			},
+			tenure.WithFingerprints(func(i int) (string, error) { return tenure.PortableFingerprint(messages[i].Body) }))
+		for i, o := range outcomes {
+			if o.Status == tenure.Failed && isPermanent(o.Err) {
+				topic.DeadLetter(messages[i])
+			} else if o.Status == tenure.Failed || o.Status == tenure.InProgress {
+				log.Print("retrying: ", o.Err)
+				topic.SeekTo(messages[i]) // or the next poll would skip this message
+				time.Sleep(time.Second)
+				break
+			}
+			topic.MarkDone(messages[i])
+		}
+		topic.Commit()
+	}
 	// Output:
 	// handling a
 	// handling b
-	// handling c
-	// committed 2
-	// no stock
+	// dead letter 1
+	// dead letter 3
+	// committed 4
+	// handling held
+	// committed 6
 }
 
 func ExampleClient_Hold() {

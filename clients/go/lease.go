@@ -111,7 +111,7 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 	began := time.Now()
 	grant, reply, err := c.acquire(ctx, records, o)
 	scope := firstName(&records).Scope
-	if o.wait > 0 {
+	if o.wait > 0 && !o.isConsumer {
 		c.observe(Event{Kind: EventWaited, Scope: scope, Duration: time.Since(began)})
 	}
 	if err != nil {

@@ -49,7 +49,9 @@ type Outcome[T any] struct {
 type Outcomes[T any] []Outcome[T]
 
 // Committable returns the number of leading items that are done. A consumer may commit its offset
-// past these items, and must have the rest redelivered.
+// past these items, and must have the rest redelivered: in Kafka, seek back to the first of them. An
+// item with a permanent error, such as [ErrFingerprintMismatch], is never done, so dead-letter it and
+// move on.
 func (all Outcomes[T]) Committable() int {
 	if open := slices.IndexFunc(all, func(o Outcome[T]) bool { return !o.Done }); open >= 0 {
 		return open

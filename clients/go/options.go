@@ -33,6 +33,8 @@ type options struct {
 	limit                 int
 	isLock, isUnresumable bool
 	waiter                *waiter // of a lock
+	isConsumer            bool
+	acquireTimeout        time.Duration // replaces timeout for the acquire, unless it is 0
 }
 
 // WithLease sets how long the lease lasts without a heartbeat, and so, with automatic takeover, how
@@ -45,9 +47,9 @@ func WithLease(d time.Duration) Option { return func(o *options) { o.lease = d }
 func WithTTL(d time.Duration) Option { return func(o *options) { o.ttl = &d } }
 
 // WithWait lets a call wait up to d for another holder, before it fails with [ErrInProgress].
-// Except for [Client.Lock], d must be at most 24 h. By default [Once] does not wait, [Transact]
-// waits for a locked receipt, and [Client.Lock] waits until its context ends. [OnceTogether]
-// ignores this option.
+// Except for [Client.Lock] and [Consume], d must be at most 24 h. By default [Once] does not wait,
+// [Transact] waits for a locked receipt, and Lock and Consume wait until their context ends.
+// [OnceTogether] ignores this option.
 func WithWait(d time.Duration) Option { return func(o *options) { o.wait = d } }
 
 // WithTimeout replaces [Config.Timeout], the time limit for each command, in this call. It limits
@@ -62,7 +64,7 @@ func WithFingerprint(hash string) Option { return func(o *options) { o.fingerpri
 // WithAttempt sets the attempt ID. Store it before the call, and pass it again after a crash to get
 // the same lease back, unless the record was completed, abandoned, deleted or taken over meanwhile.
 // Two concurrent callers must never share an ID. The default is a new random ID. The option is
-// refused with [Client.Lock], [OnceMany], [OnceTogether] and [WithoutResume].
+// refused with [Client.Lock], [Consume], [OnceMany], [OnceTogether] and [WithoutResume].
 func WithAttempt(name string) Option { return func(o *options) { o.attempt = &name } }
 
 // WithoutResume promises that the caller will not resume an acquire whose outcome is unknown. The
@@ -164,7 +166,7 @@ func (o options) with(given []Option) (*options, error) {
 		return nil, invalid("ttl_ms", "must not be negative")
 	case o.wait < 0:
 		return nil, invalid("wait_ms", "must not be negative")
-	case o.wait > defaults.WaitMax && !o.isLock:
+	case o.wait > defaults.WaitMax && !o.isLock && !o.isConsumer:
 		return nil, invalid("wait_ms", "must be at most %d", defaults.WaitMax.Milliseconds())
 	case o.timeout < time.Millisecond:
 		return nil, invalid("timeout", "must be at least 1ms, and is %v", o.timeout)

@@ -178,6 +178,12 @@ func (l *Lease) isRecorded() bool {
 	return l.hasRun
 }
 
+func (l *Lease) isRecording() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.recording != nil
+}
+
 // stopRecording needs the lock.
 func (l *Lease) stopRecording() {
 	if l.recording != nil && l.recording.stop != nil {

@@ -44,7 +44,7 @@ type line struct {
 	RecordMs      millis  `json:"record_ms"`
 	LeaseMs       millis  `json:"lease_ms"`
 	TTLMs         millis  `json:"ttl_ms"`
-	WaitMs        millis  `json:"wait_ms"`
+	WaitMs        *millis `json:"wait_ms"`
 	BlockMs       millis  `json:"block_ms"`
 
 	Service      string
@@ -156,6 +156,8 @@ func (l *line) perform(ctx context.Context) report {
 		return outcome(p.Close())
 	case "once":
 		return kindOf(l.Type).once(ctx, l)
+	case "consume":
+		return l.consume(ctx)
 	case "fingerprint":
 		return kindOf(l.Type).fingerprint(l)
 	case "lease":
@@ -217,13 +219,13 @@ func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease)
 		block := syscall.NsecToTimespec(int64(open.BlockMs.duration()))
 		for syscall.Nanosleep(&block, &block) == syscall.EINTR {
 		}
+		if open.Stop && l.inAction != nil && (open.Then == "throw" || l.Do == "consume") {
+			return nil, l.inAction.Err()
+		}
 		switch open.Then {
 		case "transaction":
 			return l.transact(ctx, open, leases)
 		case "throw":
-			if open.Stop && l.inAction != nil {
-				return nil, l.inAction.Err()
-			}
 			return nil, errThrown
 		case "unsure":
 			return nil, tenure.Unsure(errThrown)
@@ -237,6 +239,11 @@ func outcome(err error) report {
 		return report{"outcome": "ok"}
 	}
 	r := report{"outcome": "error", "message": fmt.Sprint(err)}
+	var later *tenure.RetryLaterError
+	if errors.As(err, &later) {
+		r["outcome"], r["delay_ms"], r["cause"] = "retry_later", later.Delay.Milliseconds(), outcome(later.Err)["outcome"]
+		return r
+	}
 	var busy *tenure.InProgressError
 	if errors.As(err, &busy) {
 		r["expired"] = busy.Expired

@@ -16,7 +16,9 @@ func (l *line) options() (all []tenure.Option) {
 	}
 	add(l.LeaseMs != 0, tenure.WithLease(l.LeaseMs.duration()))
 	add(l.TTLMs != 0, tenure.WithTTL(l.TTLMs.duration()))
-	add(l.WaitMs != 0, tenure.WithWait(l.WaitMs.duration()))
+	if wait := l.WaitMs; wait != nil && (*wait != 0 || l.Do == "consume") {
+		all = append(all, tenure.WithWait(wait.duration()))
+	}
 	add(l.Fingerprint != "", tenure.WithFingerprint(l.Fingerprint))
 	add(l.Attempt != "", tenure.WithAttempt(l.Attempt))
 	add(l.OnError != "", tenure.WithOnError(tenure.Ending(l.OnError)))
@@ -54,6 +56,21 @@ func (k typed[T]) once(ctx context.Context, l *line) report {
 		}
 	}
 	return k.describe(result.Value, result.Replayed, err)
+}
+
+func (l *line) consume(ctx context.Context) report {
+	done, err := tenure.Consume(ctx, l.program().Client, l.Scope, l.Key, func(held context.Context, lease *tenure.Lease) error {
+		l.inAction = held
+		_, err := l.await(ctx, nil, lease)
+		return err
+	}, l.options()...)
+	switch {
+	case err != nil:
+		return outcome(err)
+	case done.Ran:
+		return report{"outcome": "ran", "recorded": done.Recorded}
+	}
+	return report{"outcome": "replayed"}
 }
 
 func (k typed[T]) describe(value T, isReplay bool, err error) report {
