@@ -195,6 +195,10 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     }
   }
 
+  warn(message: string): void {
+    this.log?.warn(message);
+  }
+
   async nested<T>(run: () => T | PromiseLike<T>): Promise<T> {
     this.check();
     const undo = this.markJoins();

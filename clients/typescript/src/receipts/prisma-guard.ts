@@ -1,10 +1,17 @@
 /** Routes the queries of Prisma's transaction client through a guard. */
 
 import type { QueryGuard } from "./adapter.js";
+import { Lifetime, guardMethods } from "./lifetime.js";
 
 type Method = (...given: unknown[]) => unknown;
 
+/** The guard of each query that {@link lazy} has made. */
+const guards = new WeakMap<object, QueryGuard>();
+
 export function guardPrisma<Tx extends object>(tx: Tx, guard: QueryGuard): Tx {
+  if (guard instanceof Lifetime) {
+    guard.requestHandle = (handle) => requestHandle(handle as object, guard);
+  }
   return new Proxy(tx, {
     get: (_, name) => {
       const value: unknown = Reflect.get(tx, name);
@@ -16,6 +23,18 @@ export function guardPrisma<Tx extends object>(tx: Tx, guard: QueryGuard): Tx {
       return isModel
         ? new Proxy(value, { get: (model, method) => member(model, method, guard) })
         : member(tx, name, guard);
+    },
+  });
+}
+
+/** `$transaction` must not count as a query in flight, because its savepoint waits for those. */
+function requestHandle(tx: object, lifetime: Lifetime): object {
+  return new Proxy(guardMethods(tx, lifetime), {
+    get: (checked, name): unknown => {
+      const method: unknown = name === "$transaction" && Reflect.get(tx, name);
+      return typeof method === "function"
+        ? (...given: unknown[]) => (lifetime.check(), (method as Method)(...given))
+        : Reflect.get(checked, name);
     },
   });
 }
@@ -42,18 +61,29 @@ function member(owner: object, name: string | symbol, guard: QueryGuard): unknow
 /** Prisma sends a query when it is first awaited. Its other methods follow relations. */
 function lazy(query: Promise<unknown>, guard: QueryGuard): unknown {
   let sent: Promise<unknown> | undefined;
-  return new Proxy(query, {
+  const guarded = new Proxy(query, {
     get: (_, name) =>
       name === "then" || name === "catch" || name === "finally"
         ? (...given: unknown[]) => ((sent ??= guard.run(() => query))[name] as Method)(...given)
         : member(query, name, guard),
   });
+  guards.set(guarded, guard);
+  return guarded;
 }
 
 function nested(transaction: Method, guard: QueryGuard) {
   return async (work: unknown, options?: { isolationLevel?: string }): Promise<unknown> => {
     if (options?.isolationLevel !== undefined) {
       await guard.requireIsolation(options.isolationLevel);
+    }
+    if (Array.isArray(work) && guard instanceof Lifetime) {
+      if (work.every((query: object) => guards.get(query) === guard)) {
+        return inOrder(work as Promise<unknown>[], guard);
+      }
+      guard.warn(
+        "an array of $transaction has a query that was not made from tx, so Prisma commits the " +
+          "whole array outside the receipt: make each of its queries from tx",
+      );
     }
     if (typeof work !== "function") {
       return guard.run(async () => transaction(work, options));
@@ -62,4 +92,15 @@ function nested(transaction: Method, guard: QueryGuard) {
       transaction((inner: object) => (work as Method)(guardPrisma(inner, guard)), options),
     );
   };
+}
+
+/** Prisma would run an array in a new transaction, on another connection. */
+async function inOrder(queries: Promise<unknown>[], lifetime: Lifetime): Promise<unknown[]> {
+  const results: unknown[] = [];
+  await lifetime.savepoint(async () => {
+    for (const query of queries) {
+      await query.then((result) => results.push(result));
+    }
+  });
+  return results;
 }
