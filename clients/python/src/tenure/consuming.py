@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import logging
 import random
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any
@@ -82,7 +81,7 @@ class Consumption:
     def __init__(self, keeper: Keeper, name: Name, options: Options, wait: float) -> None:
         self._keeper, self._cluster = keeper, keeper.cluster
         self._name, self._options, self._wait = name, options, wait
-        self._began = time.monotonic()
+        self._began = clock.monotonic()
         self._runs = 0
         self._cause: TenureError | None = None
         """The latest obstacle."""
@@ -104,7 +103,7 @@ class Consumption:
 
     def acquire(self, watch: Watch) -> Call[Holding | None]:
         """Waits for the lease, and starts its heartbeats. Returns None for a duplicate."""
-        self._watch, began = watch, time.monotonic()
+        self._watch, began = watch, clock.monotonic()
         try:
             answer = yield from self._unless_closed(self._try_until_answered())
         except RetryLater as later:
@@ -112,7 +111,7 @@ class Consumption:
             raise
         finally:
             if self._wait > 0:
-                self._cluster.happened("waited", self._name[0], time.monotonic() - began)
+                self._cluster.happened("waited", self._name[0], clock.monotonic() - began)
         watch.acquired(answer)
         if isinstance(answer, Replay):
             self._cluster.happened("replayed", self._name[0])
@@ -148,13 +147,13 @@ class Consumption:
             yield from holding.end(Cause.CUT_OFF)
             raise blocker
         lease, limits = self._options.lease, self._options.limits
-        until = time.monotonic() + lease
+        until = clock.monotonic() + lease
         options = replace(self._options, limits=limits._replace(timeout=min(limits.timeout, lease)))
         try:
             yield from Result(holding, None, options, is_final=True).record()
         except NotRecorded as error:
             holding.hand_over()
-            while holding.owed is not None and (left := until - time.monotonic()) > 0:
+            while holding.owed is not None and (left := until - clock.monotonic()) > 0:
                 yield Pause(min(0.05, left))
             if not (holding.is_recorded or holding.time.is_completed()):
                 self._watch.end(error)
@@ -173,7 +172,7 @@ class Consumption:
         return self._holding
 
     def _left(self) -> float:
-        return max(0.0, self._began + self._wait - time.monotonic())
+        return max(0.0, self._began + self._wait - clock.monotonic())
 
     def _try_until_answered(self) -> Call[Holding | Replay]:
         backoff = PAUSE_MIN
@@ -255,7 +254,7 @@ class Consumption:
             step.end()
 
     def _log_wait(self, cause: TenureError) -> None:
-        now, scope = time.monotonic(), self._name[0]
+        now, scope = clock.monotonic(), self._name[0]
         is_outage = isinstance(cause, (Unavailable, OutcomeUnknown)) and not cause._throttled
         if (is_outage or _is_held(cause)) and now - self._began < LOG_INTERVAL:
             return
