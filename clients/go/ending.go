@@ -81,7 +81,7 @@ func endingByError(f facts) Ending {
 	switch {
 	case f.isKept || errors.Is(f.err, ErrUnsure):
 		return Keep
-	case f.isOverdue && f.onError == Keep && f.err != nil && !errors.Is(f.err, ErrNotBegun):
+	case f.isOverdue && f.onError == Keep:
 		return Keep
 	case f.isOverdue:
 		return Abandon

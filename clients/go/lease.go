@@ -274,7 +274,7 @@ func (l *Lease) Close() error {
 // first matching row applies:
 //
 //	[ErrUnsure], Keep was called, or not renewed in time   Keep
-//	any, after the time of [WithMaxHold]                   Abandon; Keep for an error with WithOnError(Keep)
+//	any, after the time of [WithMaxHold]                   Abandon; Keep with WithOnError(Keep)
 //	nil                                                    Release
 //	[ErrNotBegun]                                          Release; Abandon if MayHaveRun
 //	a cancellation or timeout, or the context has ended    Abandon

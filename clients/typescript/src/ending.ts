@@ -52,9 +52,8 @@ export function chooseEnding(cause: Cause, facts: Facts): Ending {
 function endingByCause(cause: Cause, facts: Facts): Ending {
   const { acquired, isKept, isLock, isLost, isOverdue, onError } = facts;
   if (isOverdue === true && !isKept && cause !== "unsure") {
-    // An action that obeys the signal throws an AbortError, and its request may still be in flight.
-    const hasThrown = cause === "failed" || cause === "cut_off";
-    return hasThrown && onError === "keep" ? "keep" : "abandon";
+    // However the action has stopped, a request of it may still be in flight.
+    return onError === "keep" ? "keep" : "abandon";
   }
   // A late heartbeat may extend a lost lease, and its action may have stopped halfway.
   if (isKept || isLost) {
