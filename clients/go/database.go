@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"time"
+
+	"tenure/internal/pools"
 )
 
 // A Database is a database/sql pool in which [Transaction] commits your writes together with a
@@ -46,18 +48,8 @@ func (db Database) Adapter() Adapter[*sql.Tx] {
 			if db.Pool == nil {
 				return invalid("Pool", "must not be nil")
 			}
-			if db.Dialect == MySQL {
-				return db.withoutAutocommit(ctx, level, f)
-			}
-			tx, err := db.Pool.BeginTx(ctx, &sql.TxOptions{Isolation: level})
-			if err != nil {
-				return err
-			}
-			defer tx.Rollback()
-			if err := f(tx); err != nil {
-				return err
-			}
-			return tx.Commit()
+			size := func() int { return db.Pool.Stats().MaxOpenConnections }
+			return pools.Run(ctx, db.Pool, size, func() error { return db.transaction(ctx, level, f) })
 		},
 		Query: func(ctx context.Context, tx *sql.Tx, statement string, values ...any) (Rows, error) {
 			return tx.QueryContext(ctx, statement, values...)
@@ -70,6 +62,21 @@ func (db Database) Adapter() Adapter[*sql.Tx] {
 			return result.RowsAffected()
 		},
 	}
+}
+
+func (db Database) transaction(ctx context.Context, level sql.IsolationLevel, f func(*sql.Tx) error) error {
+	if db.Dialect == MySQL {
+		return db.withoutAutocommit(ctx, level, f)
+	}
+	tx, err := db.Pool.BeginTx(ctx, &sql.TxOptions{Isolation: level})
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	if err := f(tx); err != nil {
+		return err
+	}
+	return tx.Commit()
 }
 
 // withoutAutocommit runs a transaction on MySQL. A deadlock ends that, and with autocommit each later

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"tenure"
+	"tenure/internal/pools"
 )
 
 // Transact runs body in a transaction of any database library. If ctx belongs to a request with a
@@ -16,9 +17,13 @@ import (
 //
 // The body must not end tx, or nest another call. Name each further transaction of a request with
 // [tenure.WithStep].
+//
+// With the adapters of database/sql and pgx, requests with a lease leave one connection of a limited
+// pool free, so that a body may also read through the pool. A further request waits until ctx ends.
 func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...tenure.Option) (T, error) {
 	if lease := LeaseFrom(ctx); lease != nil {
-		return tenure.Transact(ctx, lease, db, body, opts...)
+		withOwnContext := func(_ context.Context, tx Tx) (T, error) { return body(ctx, tx) }
+		return tenure.Transact(pools.ForRequest(ctx, lease), lease, db, withOwnContext, opts...)
 	}
 	return tenure.TransactWithoutReceipt(ctx, db, body, opts...)
 }
@@ -31,6 +36,7 @@ func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(c
 // request with [tenure.WithStep].
 //
 // A call on the same pool with the body's context becomes a savepoint, and ignores its options.
+// Requests with a lease leave one connection of a limited pool free: see [Transact].
 func Transaction[T any](ctx context.Context, db tenure.Database, body func(ctx context.Context, tx *Tx) (T, error), opts ...tenure.Option) (T, error) {
 	if outer, ok := ctx.Value(txKey{db.Pool}).(*Tx); ok {
 		return inSavepoint(ctx, db, &Tx{Tx: outer.Tx, depth: outer.depth + 1}, body)

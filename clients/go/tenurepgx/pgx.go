@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"tenure"
+	"tenure/internal/pools"
 )
 
 var levels = map[sql.IsolationLevel]pgx.TxIsoLevel{
@@ -36,7 +37,8 @@ func Adapter(pool *pgxpool.Pool) tenure.Adapter[pgx.Tx] {
 			case !ok:
 				return &tenure.RefusedError{Code: "invalid_argument", Field: "isolation", Detail: fmt.Sprintf("PostgreSQL has no level %v", level)}
 			}
-			return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: isolation}, f)
+			size := func() int { return int(pool.Stat().MaxConns()) }
+			return pools.Run(ctx, pool, size, func() error { return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: isolation}, f) })
 		},
 		Query: func(ctx context.Context, tx pgx.Tx, statement string, values ...any) (tenure.Rows, error) {
 			rows, err := tx.Query(ctx, statement, values...)
