@@ -63,7 +63,9 @@ def serving(
         command = [*uwsgi, *flags, f"--http-socket=fd://{fd}", "--logto=log"]
         if name == "hypercorn":
             command = [sys.executable, "-m", name, *flags, f"--bind=fd://{fd}", "shop:application"]
-        settings = {**environment(), "TENURE_ENDPOINTS": node.endpoints[0]}
+        # A name is looked up in a thread, which must also work where uWSGI has none enabled.
+        endpoint = node.endpoints[0].replace("127.0.0.1", "localhost")
+        settings = {**environment(), "TENURE_ENDPOINTS": endpoint}
         process = subprocess.Popen(
             command, cwd=folder, env=settings, pass_fds=[fd], start_new_session=True
         )

@@ -84,7 +84,7 @@ class Keeper:
             self._shift().withdraw(withdrawal)
 
     def waiters(self) -> dict[object, Callable[[], None]]:
-        """The calls of ``lock`` and ``consume`` that wait, each with the function that cancels it."""
+        """The calls of ``lock`` and ``consume`` that wait, each with a function to cancel it."""
         return self._shift().waiters
 
     def endings(self) -> set[Holding]:

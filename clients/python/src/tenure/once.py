@@ -5,7 +5,6 @@ from __future__ import annotations
 import dis
 import inspect
 import math
-import time
 from dataclasses import dataclass
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Callable, Generic, Optional, TypeVar, Union
@@ -278,7 +277,7 @@ class Run:
         self._attempt = attempt
         self._options = options
         self._request = open_request()
-        self._began = time.monotonic()
+        self._began = clock.monotonic()
         self._followers: dict[Pause, None] = {}
         self.holding: Holding | None = None
         self._has_result = False
@@ -378,7 +377,7 @@ class Run:
                     return True
                 limits = self._options.limits
                 extra = limits.timeout * SHARE if leader.holding is None else 0.0
-                pause.seconds = self._began + limits.wait + extra - time.monotonic()
+                pause.seconds = self._began + limits.wait + extra - clock.monotonic()
                 if pause.seconds <= 0:
                     return False
                 yield pause
@@ -391,11 +390,11 @@ class Run:
                 pause.end()
 
     def _wait_left(self) -> float:
-        return max(0.0, self._began + self._options.limits.wait - time.monotonic())
+        return max(0.0, self._began + self._options.limits.wait - clock.monotonic())
 
     def _waited(self) -> None:
         if self._options.limits.wait > 0:
-            self._keeper.cluster.happened("waited", self._name[0], time.monotonic() - self._began)
+            self._keeper.cluster.happened("waited", self._name[0], clock.monotonic() - self._began)
 
     def _replayed(self, payload: Payload | None) -> Replayed[Any]:
         self._keeper.cluster.happened("replayed", self._name[0])
