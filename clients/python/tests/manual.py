@@ -1,0 +1,31 @@
+"""The code of the manual's complete setups, and of its test with three sends."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+README = Path(__file__).parents[1] / "README.md"
+GUIDE = Path(__file__).parents[3] / "docs/use/existing-application.md"
+
+
+def blocks(page: Path, heading: str) -> list[str]:
+    section = page.read_text().partition(f"\n### {heading}\n")[2].partition("\n##")[0]
+    return re.findall(r"```py(?:thon)?\n(.*?)```", section, re.DOTALL)
+
+
+def at_step(step: int, code: str) -> str:
+    return code if step == 2 else re.sub(r"(?m)^.*# step 2\n", "", code)
+
+
+def run(code: str, **stand_ins: object) -> Any:
+    module = ModuleType("example")
+    vars(module).update(stand_ins)
+    exec(code, vars(module))
+    return module
+
+
+HELPER, DJANGO_SETTINGS, DJANGO_TEST, FASTAPI_TEST = blocks(GUIDE, "Test with three sends")
+three_sends = run(HELPER)
