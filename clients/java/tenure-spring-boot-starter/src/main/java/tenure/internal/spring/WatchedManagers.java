@@ -14,7 +14,8 @@ import org.springframework.util.ReflectionUtils;
  * transaction joins a receipt's. Nothing else shows a {@code TransactionTemplate}: Spring calls no
  * listener for a joining transaction, and a proxy cannot intercept the managers' final methods.
  */
-@SuppressWarnings("serial") // Spring's managers are serializable, and these add no state.
+@SuppressWarnings(
+    "serial") // Spring's managers are serializable, and these add no state that lasts.
 public final class WatchedManagers {
   private WatchedManagers() {}
 
@@ -27,20 +28,24 @@ public final class WatchedManagers {
         switch (bean.getClass().getName()) {
           case "org.springframework.jdbc.datasource.DataSourceTransactionManager" -> new Plain();
           case "org.springframework.jdbc.support.JdbcTransactionManager" -> new Jdbc();
-          case "org.springframework.orm.jpa.JpaTransactionManager" -> new Jpa();
+          case "org.springframework.orm.jpa.JpaTransactionManager" -> Jpa.replacing(bean);
           default -> bean;
         };
     if (copy == bean || isMock(bean)) {
       return bean;
     }
+    copyFields(bean.getClass(), bean, copy);
+    return copy;
+  }
+
+  private static void copyFields(Class<?> type, Object from, Object to) {
     ReflectionUtils.doWithFields(
-        bean.getClass(),
+        type,
         field -> {
           ReflectionUtils.makeAccessible(field);
-          field.set(copy, field.get(bean));
+          field.set(to, field.get(from));
         },
         field -> !Modifier.isStatic(field.getModifiers()));
-    return copy;
   }
 
   /** Mockito's inline mocks and spies have the original's class, so only Mockito can tell. */
@@ -82,6 +87,28 @@ public final class WatchedManagers {
 
   /** A watched {@link JpaTransactionManager}. */
   public static class Jpa extends JpaTransactionManager {
+    private transient Object original;
+
+    /** Returns an {@code Object}, so that the caller's class can be verified without JPA. */
+    static Object replacing(Object original) {
+      Jpa copy = new Jpa();
+      copy.original = original;
+      return copy;
+    }
+
+    /**
+     * Spring initializes only the copy, and the application may have kept the original. Without its
+     * {@code DataSource} and dialect, that one would leave JDBC writes out of its transactions.
+     */
+    @Override
+    public void afterPropertiesSet() {
+      super.afterPropertiesSet();
+      if (original != null) {
+        copyFields(JpaTransactionManager.class, this, original);
+        original = null;
+      }
+    }
+
     @Override
     protected void prepareSynchronization(
         DefaultTransactionStatus status, TransactionDefinition definition) {

@@ -1,0 +1,69 @@
+package tenure.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.mockito.Mockito.spy;
+
+import jakarta.persistence.EntityManagerFactory;
+import java.util.function.UnaryOperator;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.support.TransactionTemplate;
+import tenure.spring.autoconfigure.TenureAutoConfiguration;
+
+/** A configuration keeps the transaction manager that the starter replaces with a subclass. */
+final class KeptManagerTest extends InStore {
+  @Autowired EntityManagerFactory factory;
+
+  private record Wrapper(UnaryOperator<Object> wrap) implements BeanPostProcessor {
+    @Override
+    public Object postProcessAfterInitialization(Object bean, String name) {
+      return bean instanceof JpaTransactionManager ? wrap.apply(bean) : bean;
+    }
+  }
+
+  private static Object wrap(String how, Object bean) {
+    ProxyFactory proxies = new ProxyFactory(bean);
+    return switch (how) {
+      case "spied" -> spy(bean);
+      case "proxied" -> proxies.getProxy();
+      default -> bean;
+    };
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"plain", "spied", "proxied"})
+  void aRollbackLeavesNoRow(String how) {
+    // Unlike the constructor with a factory, the setter leaves the initialization to Spring.
+    var kept = new JpaTransactionManager();
+    kept.setEntityManagerFactory(factory);
+    new ApplicationContextRunner()
+        .withConfiguration(AutoConfigurations.of(TenureAutoConfiguration.class))
+        .withBean(PlatformTransactionManager.class, () -> kept)
+        .withBean(Wrapper.class, () -> new Wrapper(bean -> wrap(how, bean)))
+        .withPropertyValues(
+            "tenure.endpoints=" + InShop.CLUSTER.endpoints().get(0),
+            "tenure.idempotency.receipt=true")
+        .run(
+            context -> {
+              writeAndRollBack(kept);
+              writeAndRollBack(context.getBean(PlatformTransactionManager.class));
+              assertThat(rows()).isZero();
+            });
+  }
+
+  private void writeAndRollBack(PlatformTransactionManager with) {
+    new TransactionTemplate(with)
+        .executeWithoutResult(
+            status -> {
+              db.update("insert into purchase (name, cents) values (?, 1)", key);
+              status.setRollbackOnly();
+            });
+  }
+}
