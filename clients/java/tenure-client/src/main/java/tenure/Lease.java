@@ -284,9 +284,12 @@ public final class Lease implements Leased, AutoCloseable {
    * Stores {@code payload}, which may be null, as the key's result. Duplicates get it instead of
    * running the action, for {@code ttl} from now. If the cluster does not confirm in time, this
    * method throws, and the client keeps retrying in the background.
+   *
+   * @throws InvalidArgumentException if {@code ttl} is invalid, such as zero. Unless you complete
+   *     or release the lease afterwards, closing it stores {@code payload} with the acquire's TTL.
    */
   public Completed complete(Payload payload, Duration ttl) {
-    return await(result.completeWith(payload, Options.defaults().ttl(ttl)));
+    return await(result.completeWith(payload, ttl));
   }
 
   /**
@@ -303,7 +306,7 @@ public final class Lease implements Leased, AutoCloseable {
    * the write.
    */
   public CompletableFuture<Completed> completeAsync(Payload payload, Duration ttl) {
-    return cluster.handOut(result.completeWith(payload, Options.defaults().ttl(ttl)));
+    return cluster.handOut(result.completeWith(payload, ttl));
   }
 
   /**

@@ -53,6 +53,16 @@ final class LeaseEnd {
     return next;
   }
 
+  /**
+   * Leaves a result for the lease's end to store, unless an earlier one is stored or being sent.
+   */
+  void storeAtEnd(Payload payload) {
+    Recording before = recording.get();
+    if (before == null || before.isRefused()) {
+      prepare(payload, Options.defaults()).over.complete(new Recording.Substitute(payload));
+    }
+  }
+
   /** Replaces any earlier result. Nothing is sent until the new recording is ready. */
   Recording prepare(Payload payload, Options ofComplete) {
     Recording next = new Recording(holding, payload, ofComplete);
@@ -198,25 +208,42 @@ final class LeaseEnd {
     }
   }
 
-  /** The end does not wait for a recording that goes on, but for the first call of a mark. */
+  /** The end does not wait for a recording that goes on, but for the first call of a substitute. */
   private void finishRecording(Recording open) {
     boolean goesOn = !open.over.isDone();
     open.over.thenAccept(
-        mark -> {
+        substitute -> {
           Recording latest = recording.get();
           if (latest != open && latest != null) {
             finishRecording(latest);
-          } else if (mark == null || latest == null) {
+          } else if (substitute == null || latest == null) {
             settle();
           } else {
-            Recording marking = store(mark, Options.defaults());
-            marking.first.whenComplete((completed, error) -> ended.complete(null));
-            marking.over.thenRun(this::settle);
+            storeInstead(substitute);
           }
         });
     if (goesOn) {
       ended.complete(null);
     }
+  }
+
+  /** A result whose TTL was refused may also be too large, and then needs a mark in turn. */
+  private void storeInstead(Recording.Substitute substitute) {
+    Recording next = store(substitute.payload(), Options.defaults());
+    next.first.whenComplete(
+        (completed, error) -> {
+          if (!next.isRefused()) {
+            ended.complete(null);
+          }
+        });
+    next.over.thenAccept(
+        further -> {
+          if (further == null || next.isMark()) {
+            settle();
+          } else {
+            storeInstead(further);
+          }
+        });
   }
 
   private void settle() {

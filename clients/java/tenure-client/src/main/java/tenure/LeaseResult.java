@@ -4,6 +4,7 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import java.lang.System.Logger.Level;
+import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.function.Supplier;
@@ -44,6 +45,25 @@ final class LeaseResult {
             holding.isFallback()
                 ? end.finish(Cause.LEFT).thenApply(ended -> null)
                 : cluster.fallback.bounded(save(codec, value, false)).exceptionally(error -> null));
+  }
+
+  CompletableFuture<Completed> completeWith(Payload payload, Duration ttl) {
+    Options ofComplete;
+    try {
+      ofComplete = Options.defaults().ttl(ttl);
+    } catch (InvalidArgumentException | NullPointerException invalid) {
+      // The action has run, so the lease's end must not release the record.
+      var unused =
+          completeWith(
+              payload,
+              Options.defaults(),
+              () -> {
+                end.storeAtEnd(payload);
+                return completedFuture(null);
+              });
+      throw invalid;
+    }
+    return completeWith(payload, ofComplete);
   }
 
   CompletableFuture<Completed> completeWith(Payload payload, Options ofComplete) {

@@ -1,5 +1,6 @@
 package tenure;
 
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import tenure.internal.Cancellation;
@@ -10,14 +11,17 @@ import tenure.internal.Time;
 
 /** One result on its way into a record. If the first call fails, it goes on behind its caller. */
 final class Recording {
+  /** What the lease's end stores after a refusal, with the acquire's TTL. It may be null. */
+  record Substitute(Payload payload) {}
+
   /** Nothing is sent until the lease completes this. */
   final CompletableFuture<Void> ready = new CompletableFuture<>();
 
   /** The outcome of the first call. */
   final CompletableFuture<Completed> first = new CompletableFuture<>();
 
-  /** The result is recorded, refused or given up. It has the mark that is due instead, or null. */
-  final CompletableFuture<Payload> over = new CompletableFuture<>();
+  /** The result is recorded, refused or given up. It has what is due instead, or null. */
+  final CompletableFuture<Substitute> over = new CompletableFuture<>();
 
   /** Those of the first call. */
   final Sends sends = new Sends();
@@ -68,6 +72,11 @@ final class Recording {
     return payload != null && payload.isMark();
   }
 
+  /** Whether the lease's end has something to store in place of this. */
+  boolean isRefused() {
+    return over.getNow(null) != null;
+  }
+
   void stop() {
     cancellation.cancel();
   }
@@ -110,8 +119,7 @@ final class Recording {
     if (cancellation.isCancelled()) {
       over.complete(null);
     } else if (isUnfit(seen)) {
-      boolean isReplaced = markIfTooLarge != null && seen instanceof PayloadTooLargeException;
-      over.complete(isReplaced ? markIfTooLarge : Payload.mark(seen));
+      over.complete(new Substitute(substituteAfter(seen)));
     } else if (holding.state().isConcluded() || Time.now() >= until) {
       if (first.isDone() && (!holding.state().isConcluded() || holding.isLost())) {
         Losses.warn(
@@ -128,6 +136,16 @@ final class Recording {
               .nextLong(Defaults.PAUSE_MIN.toNanos(), Defaults.PAUSE_MAX.toNanos());
       cluster.wire.threads().after(pause, () -> send(Math.max(Time.MS, until - Time.now()), null));
     }
+  }
+
+  private Payload substituteAfter(Throwable refusal) {
+    if (refusal instanceof InvalidArgumentException invalid
+        && options.ttl != null
+        && invalid.field().equals(Optional.of("ttl_ms"))) {
+      return payload;
+    }
+    boolean isReplaced = markIfTooLarge != null && refusal instanceof PayloadTooLargeException;
+    return isReplaced ? markIfTooLarge : Payload.mark(refusal);
   }
 
   /** Whether a complete has failed for what it carries, so that no retry helps. */
