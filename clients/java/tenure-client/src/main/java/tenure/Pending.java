@@ -15,14 +15,21 @@ import tenure.internal.Time;
 /** What a client still has to tell the cluster, perhaps after its call has returned. */
 final class Pending {
   private final Set<Work> running = ConcurrentHashMap.newKeySet();
-  private final UnconfirmedResults results;
+  private final UnconfirmedResults results = new UnconfirmedResults();
   private final Threads threads;
   private final long exitTimeout;
   private final long closeTimeout;
   private final AtomicInteger skipped = new AtomicInteger();
   private volatile long cleanupUntil;
-  private Thread exitHook;
   private volatile boolean isFinishing;
+  private volatile AtExit atExit = AtExit.NOTHING;
+
+  /** What the JVM's exit does for this client. */
+  private enum AtExit {
+    NOTHING,
+    AWAIT_RESULTS,
+    FINISH
+  }
 
   /**
    * @param hurry skips a delay that only serves the caller, who will not come back
@@ -34,7 +41,6 @@ final class Pending {
     this.closeTimeout = closeTimeout;
     this.threads = threads;
     this.exitTimeout = exitTimeout;
-    results = new UnconfirmedResults(exitTimeout);
   }
 
   void add(CompletableFuture<?> done) {
@@ -51,6 +57,9 @@ final class Pending {
   void addResult(CompletableFuture<?> done, Runnable stop) {
     add(done, () -> {}, stop);
     results.add(done);
+    if (!isFinishing) {
+      atLeast(AtExit.AWAIT_RESULTS);
+    }
   }
 
   /** No result is at stake, so closing the client waits for one more timeout at most. */
@@ -85,22 +94,36 @@ final class Pending {
   }
 
   /** No caller waits for some work. So the JVM does, for a while, if the client is not closed. */
-  synchronized void outlastCalls() {
-    if (exitHook == null) {
-      exitHook = new Thread(() -> finish(exitTimeout, () -> {}), "tenure-exit");
-      try {
-        Runtime.getRuntime().addShutdownHook(exitHook);
-        results.uninstall();
-      } catch (IllegalStateException exiting) {
-        exitHook = null;
+  void outlastCalls() {
+    atLeast(AtExit.FINISH);
+  }
+
+  /** Makes the JVM's exit wait for this client. False if the JVM is exiting already. */
+  boolean flushesAtExit() {
+    outlastCalls();
+    return atExit == AtExit.FINISH && !isFinishing && !ExitHook.hasStarted();
+  }
+
+  private void atLeast(AtExit wanted) {
+    if (atExit.compareTo(wanted) < 0) {
+      synchronized (this) {
+        if (atExit.compareTo(wanted) < 0 && ExitHook.add(this)) {
+          atExit = wanted;
+        }
       }
     }
   }
 
-  /** Installs the exit hook. False if the JVM is exiting already. */
-  synchronized boolean flushesAtExit() {
-    outlastCalls();
-    return exitHook != null && !isFinishing;
+  boolean hasWork() {
+    return !open().isEmpty();
+  }
+
+  void atExit() {
+    if (atExit == AtExit.FINISH) {
+      finish(exitTimeout, () -> {});
+    } else {
+      results.awaitAtExit(exitTimeout);
+    }
   }
 
   /**
@@ -137,7 +160,7 @@ final class Pending {
               + " withdrawals or releases unconfirmed: their records may stay held until their"
               + " leases expire");
     }
-    removeExitHook();
+    leaveExitHook();
     if (isInterrupted) {
       Thread.currentThread().interrupt();
     }
@@ -157,14 +180,8 @@ final class Pending {
     return running.stream().filter(work -> !work.done.isDone()).toList();
   }
 
-  private synchronized void removeExitHook() {
-    results.uninstall();
-    try {
-      if (exitHook != null && Runtime.getRuntime().removeShutdownHook(exitHook)) {
-        exitHook = null;
-      }
-    } catch (IllegalStateException exiting) {
-      exitHook = null;
-    }
+  private synchronized void leaveExitHook() {
+    atExit = AtExit.NOTHING;
+    ExitHook.remove(this);
   }
 }
