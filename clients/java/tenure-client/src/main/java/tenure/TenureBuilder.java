@@ -49,6 +49,7 @@ public final class TenureBuilder {
   private String clusterId;
   private String region;
   private Secret<SSLContext> tls;
+  private String defaultCa;
   private Secret<String> credential;
 
   TenureBuilder() {}
@@ -212,6 +213,16 @@ public final class TenureBuilder {
   }
 
   /**
+   * Sets the CA certificates, as a file name or as PEM text, that turn on TLS if none of {@link
+   * #ca}, {@link #sslContext} and {@code TENURE_CA} is set. This is for a framework's own setting,
+   * which the application may override. An overridden file is never read.
+   */
+  public TenureBuilder defaultCa(String fileOrPem) {
+    defaultCa = requireNonNull(fileOrPem, "fileOrPem").strip();
+    return this;
+  }
+
+  /**
    * Turns on TLS, except for {@code http://} endpoints, and uses {@code context} to verify the
    * nodes' certificates, instead of a CA file.
    */
@@ -324,7 +335,12 @@ public final class TenureBuilder {
         followLeader,
         clusterId,
         region != null ? region : variable("TENURE_REGION").orElse(null),
-        tls != null ? tls : variable("TENURE_CA").map(TenureBuilder::trusting).orElse(null),
+        tls != null
+            ? tls
+            : variable("TENURE_CA")
+                .or(() -> Optional.ofNullable(defaultCa))
+                .map(TenureBuilder::trusting)
+                .orElse(null),
         credential != null
             ? credential
             : variable("TENURE_CREDENTIAL")

@@ -16,11 +16,13 @@ import org.springframework.boot.context.properties.bind.AbstractBindHandler;
 import org.springframework.boot.context.properties.bind.BindContext;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
 import org.springframework.boot.ssl.SslBundles;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.env.Environment;
+import org.springframework.core.env.SystemEnvironmentPropertySource;
 import tenure.InvalidArgumentException;
 import tenure.Tenure;
 import tenure.TenureBuilder;
@@ -60,7 +62,7 @@ public final class TenureAutoConfiguration {
     Given.apply(
         "credential-file", settings.credentialFile(), file -> client.credentialFile(Path.of(file)));
     Given.apply("credential", settings.credential(), client::credential);
-    Given.apply("ca", settings.ca(), ca -> trust(client, ca));
+    Given.apply("ca", settings.ca(), ca -> trust(client, ca, environment));
     Given.apply(
         "ssl-bundle",
         settings.sslBundle(),
@@ -89,10 +91,25 @@ public final class TenureAutoConfiguration {
   }
 
   /** Boot binds {@code TENURE_CA} to the setting, and that variable may hold the PEM itself. */
-  private static void trust(TenureBuilder client, String fileOrPem) {
+  private static void trust(TenureBuilder client, String fileOrPem, Environment environment) {
     Map<String, String> variables = new HashMap<>(System.getenv());
     variables.put("TENURE_CA", fileOrPem);
     client.environment(variables);
+    // A customizer that ignores the environment means to drop the variable, but not the setting.
+    if (isSetWithoutVariable(environment, ConfigurationPropertyName.of("tenure.ca"))) {
+      client.defaultCa(fileOrPem);
+    }
+  }
+
+  private static boolean isSetWithoutVariable(
+      Environment environment, ConfigurationPropertyName name) {
+    for (var source : ConfigurationPropertySources.get(environment)) {
+      if (!(source.getUnderlyingSource() instanceof SystemEnvironmentPropertySource)
+          && source.getConfigurationProperty(name) != null) {
+        return true;
+      }
+    }
+    return false;
   }
 
   @Bean
