@@ -43,4 +43,8 @@ public record Acquired(
   public boolean mayHaveRun() {
     return resumed || tookOver.isPresent();
   }
+
+  Acquired asResumed() {
+    return new Acquired(token, leaseUntilMs, ttlUntilMs, true, tookOver, attempt, at);
+  }
 }

@@ -86,6 +86,30 @@ public final class AsyncTenure {
   }
 
   /**
+   * Runs an asynchronous action for a queue's message, unless it has already completed for the key
+   * {@code name}. When the future succeeds, the message is done: acknowledge it. The value of the
+   * action's {@code CompletionStage} is ignored. The call waits and fails as {@link
+   * Tenure#consume(Name, Options, Action.Plain)} does, but detects a nested call for the same key
+   * only until the action has returned its stage. A later one waits for its own outer call.
+   */
+  public <T> CompletableFuture<Consumed> consume(
+      Name name, Options options, Action<? extends CompletionStage<T>, Exception> action) {
+    requireNonNull(action, "action");
+    return Futures.attempt(() -> new Consumption(cluster, name, options).runAsync(action));
+  }
+
+  /**
+   * Runs an asynchronous action for a queue's message, unless it has completed for the key {@code
+   * name} in the last 24 hours. When the future succeeds, the message is done: acknowledge it. The
+   * call waits without a limit through another caller's lease, an outage and every refusal of the
+   * cluster.
+   */
+  public <T> CompletableFuture<Consumed> consume(
+      Name name, Action<? extends CompletionStage<T>, Exception> action) {
+    return consume(name, Options.defaults(), action);
+  }
+
+  /**
    * Deduplicates a batch: runs an asynchronous action for each item whose key is neither completed
    * nor held by another caller, and stores each result. Items with the same key run once. The
    * actions run one after another, and a failure affects only its own item. The future has one

@@ -63,7 +63,7 @@ final class Claim {
 
   private CompletableFuture<Leased> answered(Commands.Timed<Commands.Claimed> timed) {
     AcquireOutcome outcome = timed.answer().outcome();
-    if (!options.wait.isZero()) {
+    if (!options.wait.isZero() && !options.isOfConsume) {
       cluster.tell(Event.Kind.WAITED, name.scope(), Time.now() - began);
     }
     if (outcome instanceof Acquired) {

@@ -68,7 +68,7 @@ final class Futures {
         throw error;
       }
       RuntimeException error = (RuntimeException) failure.getCause();
-      if (error instanceof TenureException) {
+      if (error instanceof TenureException || error instanceof RetryLaterException) {
         // It was made on a thread of the client, whose stack says nothing to the caller.
         error.fillInStackTrace();
       }

@@ -52,6 +52,9 @@ public final class Lease implements Leased, AutoCloseable {
       Attempt attempt,
       String trace) {
     Acquired grant = (Acquired) claimed.outcome();
+    if (attempt.options.hasRunBefore) {
+      grant = grant.asResumed();
+    }
     var holding = new Holding(cluster, name, claimed.record(), grant, attempt.options, trace);
     holding.startHeartbeats(sentAt);
     return new Lease(holding, claimed.slot(), attempt.origin, attempt::released);
@@ -448,6 +451,14 @@ public final class Lease implements Leased, AutoCloseable {
     return isFallback() && cluster.wire.hasEndpointsOf(other.wire)
         ? Optional.of(cluster.fallback.outage)
         : Optional.empty();
+  }
+
+  boolean holds(Cluster other, Name record) {
+    return holding.name.equals(record) && cluster.wire.hasEndpointsOf(other.wire);
+  }
+
+  ReceiptSteps steps() {
+    return holding.steps;
   }
 
   int slot() {

@@ -38,6 +38,15 @@ public final class Options {
   /** Null unless this is the acquire of a lock. */
   LockOptions lock;
 
+  /** Whether {@link #waitUpTo} was called. If not, {@code consume} waits without a limit. */
+  boolean hasWait;
+
+  /** Whether this is one of the acquires of {@code consume}, which reports their wait as one. */
+  boolean isOfConsume;
+
+  /** Whether the same call has held the record before, which another may have deleted since. */
+  boolean hasRunBefore;
+
   private Options() {}
 
   /**
@@ -72,13 +81,20 @@ public final class Options {
    * finish, before it reports that the key is in progress. If the holder fails meanwhile, the
    * waiting call can get the lease and run the action. The default is not to wait, and the maximum
    * is a day. {@code acquireAll} refuses a wait.
+   *
+   * <p>For {@code consume}, the wait also includes outages and refusals, and has no limit by
+   * default.
    */
   public Options waitUpTo(Duration wait) {
     if (Time.checked("wait", wait).compareTo(Defaults.WAIT_MAX) > 0) {
       throw new InvalidArgumentException(
           "wait", "must be at most " + Defaults.WAIT_MAX.toMillis() + " ms");
     }
-    return with(copy -> copy.wait = wait);
+    return with(
+        copy -> {
+          copy.wait = wait;
+          copy.hasWait = true;
+        });
   }
 
   /**
@@ -225,6 +241,9 @@ public final class Options {
     copy.returnsEarly = returnsEarly;
     copy.hasFallback = hasFallback;
     copy.acquireTimeout = acquireTimeout;
+    copy.hasWait = hasWait;
+    copy.isOfConsume = isOfConsume;
+    copy.hasRunBefore = hasRunBefore;
     change.accept(copy);
     return copy;
   }

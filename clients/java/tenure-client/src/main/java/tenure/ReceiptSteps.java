@@ -90,6 +90,29 @@ final class ReceiptSteps {
     return isDeferred();
   }
 
+  /**
+   * Closes for a call that cannot wait for a caller's transaction, and returns what forbids its
+   * completion. A pending step does, unless {@code assumesCommit}.
+   */
+  synchronized Optional<RuntimeException> closeNow(boolean assumesCommit) {
+    String why = "the receipt's transaction is still open: commit it inside the action of consume";
+    states.replaceAll(
+        (step, state) -> {
+          if (state != Progress.PENDING) {
+            return state;
+          }
+          return assumesCommit
+              ? Progress.COMMITTED
+              : new Blocked(new ReceiptException(why, null), true);
+        });
+    close();
+    return failure();
+  }
+
+  synchronized boolean isBlockedBy(Throwable error) {
+    return states.values().stream().anyMatch(it -> it instanceof Blocked by && by.error == error);
+  }
+
   synchronized boolean isDeferred() {
     return deferred != null;
   }

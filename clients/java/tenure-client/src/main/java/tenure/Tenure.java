@@ -171,6 +171,46 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
+   * Runs {@code action} for a queue's message on the calling thread, unless it has already
+   * completed for the key {@code name}. When this method returns, the message is done: acknowledge
+   * it.
+   *
+   * <p>Unlike {@code once}, the call waits through another caller's lease, an outage and every
+   * refusal of the cluster, so that these never use up the message's delivery attempts. {@link
+   * Options#waitUpTo} limits that time from the start of the call, but never interrupts the action.
+   * Zero makes one try, and by default there is no limit. The options {@code join}, {@code
+   * returnEarly}, {@code attempt}, {@code resumable} and {@code notAfterMs} do not apply.
+   *
+   * <p>An exception from the action reaches the caller, and ends the lease as in {@code once}. But
+   * if it is, or wraps, the loss of this call's lease or its busy receipt, the call tries again
+   * with {@link Lease#mayHaveRun}, for up to three runs. An action that stops early must throw:
+   * once it has returned, this call never runs it again. If the cluster cannot store that within
+   * one lease period, the call still returns, with {@link Consumed#recorded} false.
+   *
+   * @throws RetryLaterException if the wait has passed, the client has closed, or three runs had
+   *     trouble with their lease or receipt
+   * @throws FingerprintMismatchException if the key was completed for a different message
+   * @throws InvalidArgumentException if the key is invalid, and then its field is {@code key}; or
+   *     inside an action for the same key, or an open Spring transaction other than a test's
+   * @throws ReceiptException if a receipt's transaction has not committed when the action returns
+   */
+  public <X extends Throwable> Consumed consume(Name name, Options options, Action.Plain<X> action)
+      throws X {
+    requireNonNull(action, "action");
+    return new Consumption(cluster, name, options).run(action);
+  }
+
+  /**
+   * Runs {@code action} for a queue's message, unless it has completed for the key {@code name} in
+   * the last 24 hours. When this method returns, the message is done: acknowledge it. The call
+   * waits without a limit through another caller's lease, an outage and every refusal of the
+   * cluster. See {@link #consume(Name, Options, Action.Plain)} for its exceptions.
+   */
+  public <X extends Throwable> Consumed consume(Name name, Action.Plain<X> action) throws X {
+    return consume(name, Options.defaults(), action);
+  }
+
+  /**
    * Deduplicates a batch of any size: runs {@code action}, in order, for each item whose key is
    * neither completed nor held by another caller, and stores each result. Items with the same key
    * run once. If the action throws or the process dies, a later call can run that item again.
@@ -588,9 +628,10 @@ public final class Tenure implements AutoCloseable {
    *
    * <p>Lock blocks get up to the client's timeout to finish, but this method does not wait for
    * actions. Until it returns, blocks and actions can still use the client on their own threads.
-   * Other waits for a lock are cancelled. Pending releases get {@link TenureBuilder#closeTimeout}.
-   * Afterwards, acquiring throws {@code IllegalStateException}, but a lease that is still held can
-   * be ended as usual.
+   * Other waits for a lock are cancelled, and waiting {@code consume} calls throw {@link
+   * RetryLaterException}. Pending releases get {@link TenureBuilder#closeTimeout}. Afterwards,
+   * acquiring throws {@code IllegalStateException}, but a lease that is still held can be ended as
+   * usual.
    */
   @Override
   public void close() {

@@ -2,7 +2,8 @@ package tenure;
 
 /**
  * The base class of the client's errors about keys, leases and the cluster. It does not cover
- * {@link ReceiptException}, or a closed client's {@code IllegalStateException}.
+ * {@link ReceiptException}, {@link RetryLaterException}, or a closed client's {@code
+ * IllegalStateException}.
  *
  * <p>If {@link #canCommit()} is false, the failed command has changed nothing in the cluster,
  * although your action may have run, and a {@link Lease} may retry its completion or release in the

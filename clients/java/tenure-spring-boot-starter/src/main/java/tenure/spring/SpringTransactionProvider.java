@@ -4,6 +4,7 @@ import java.sql.SQLException;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import tenure.internal.spring.AmbientTransaction;
 import tenure.internal.spring.Libraries;
 import tenure.internal.spring.ManagedDataSource;
 import tenure.internal.spring.TransactionEnd;
@@ -31,6 +32,11 @@ public final class SpringTransactionProvider implements TransactionProvider {
     return Libraries.HAS_JDBC
         ? ManagedDataSource.of(database).begin(isolation)
         : JdbcTransaction.begin(database, isolation);
+  }
+
+  @Override
+  public Ambient ambient() {
+    return AmbientTransaction.current();
   }
 
   @Override

@@ -7,7 +7,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.stream.Stream;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.transaction.support.ResourceHolderSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ClassUtils;
@@ -22,6 +21,7 @@ import tenure.ResultNotEncodableException;
 import tenure.ResultTooLargeException;
 import tenure.TenureException;
 import tenure.UnsureException;
+import tenure.internal.spring.AmbientTransaction;
 
 /** A lease that is held until its transaction ends. Only the transaction's thread calls this. */
 final class Uncommitted implements TransactionSynchronization {
@@ -61,21 +61,13 @@ final class Uncommitted implements TransactionSynchronization {
   static boolean isTransactionActive() {
     boolean isActive = TransactionSynchronizationManager.isActualTransactionActive();
     boolean reportsEnd = TransactionSynchronizationManager.isSynchronizationActive();
-    if (!isActive && !reportsEnd && hasTransactionalResource()) {
+    if (AmbientTransaction.isUnsynchronized()) {
       throw new IllegalStateException(
           "an @Idempotent method was called in a transaction whose commit it cannot see: call"
               + " setTransactionSynchronization(SYNCHRONIZATION_ON_ACTUAL_TRANSACTION) on the"
               + " transaction manager; KafkaTransactionManager has that off by default");
     }
     return isActive && reportsEnd;
-  }
-
-  private static boolean hasTransactionalResource() {
-    return TransactionSynchronizationManager.getResourceMap().values().stream()
-        .anyMatch(
-            bound ->
-                bound instanceof ResourceHolderSupport holder
-                    && holder.isSynchronizedWithTransaction());
   }
 
   static Uncommitted register(Lease lease, IdempotentMethod method) {

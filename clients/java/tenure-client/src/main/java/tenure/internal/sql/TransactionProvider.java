@@ -15,6 +15,18 @@ public interface TransactionProvider {
   /** {@code isolation} is a level of JDBC, or {@link Transaction#DEFAULT_ISOLATION}. */
   Transaction begin(DataSource database, int isolation) throws SQLException;
 
+  /** The transaction that a framework has open on a thread. */
+  enum Ambient {
+    NONE,
+    OPEN,
+    /** One that a test framework has begun around a test, and usually rolls back. */
+    OF_A_TEST
+  }
+
+  default Ambient ambient() {
+    return Ambient.NONE;
+  }
+
   /** Whether this thread runs a handler in the transaction of a whole request. */
   default boolean isInRequest() {
     return false;

@@ -2,10 +2,12 @@ package tenure.spring.kafka;
 
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Stream;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.apache.kafka.clients.consumer.Consumer;
@@ -23,6 +25,7 @@ import tenure.NoResultException;
 import tenure.PayloadTooLargeException;
 import tenure.ResultNotEncodableException;
 import tenure.ResultTooLargeException;
+import tenure.RetryLaterException;
 import tenure.TenureException;
 
 /** Which failures of a listener are not those of its record, and how that is delivered again. */
@@ -43,7 +46,7 @@ final class Redelivery {
     return find(thrown).filter(error -> !isFinal(error)).isPresent();
   }
 
-  private static boolean isFinal(TenureException error) {
+  private static boolean isFinal(Throwable error) {
     return error instanceof InvalidArgumentException
         || error instanceof FingerprintMismatchException
         || error instanceof AlreadyCompleteException
@@ -53,14 +56,15 @@ final class Redelivery {
         || error instanceof ResultNotEncodableException;
   }
 
-  private static Optional<TenureException> find(Throwable thrown) {
-    Throwable cause = thrown;
-    for (int i = 0; cause != null && i < MAX_CAUSES; i++, cause = cause.getCause()) {
-      if (cause instanceof TenureException error) {
-        return Optional.of(error);
-      }
-    }
-    return Optional.empty();
+  private static Optional<Throwable> find(Throwable thrown) {
+    return causes(thrown)
+        .filter(it -> it instanceof TenureException || it instanceof RetryLaterException)
+        .findFirst();
+  }
+
+  /** Begins with {@code thrown}, which may be null. */
+  static Stream<Throwable> causes(Throwable thrown) {
+    return Stream.iterate(thrown, Objects::nonNull, Throwable::getCause).limit(MAX_CAUSES);
   }
 
   /** Makes the next poll begin with these records. */
@@ -79,7 +83,8 @@ final class Redelivery {
   }
 
   private static void log(Throwable thrown) {
-    TenureException error = find(thrown).orElseThrow();
+    Throwable found = find(thrown).orElseThrow();
+    Throwable error = found instanceof RetryLaterException ? found.getCause() : found;
     String message = "a record will be delivered again: " + error.getMessage();
     if (error instanceof InProgressException held && !held.inProgress().expired()) {
       LOG.debug(message);

@@ -2,6 +2,7 @@ package tenure.driver;
 
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import tenure.Consumed;
 import tenure.Lease;
 import tenure.Outcome;
 import tenure.Outcomes;
@@ -25,6 +26,12 @@ final class Blocking implements Calls {
         step.codec(),
         step.options(),
         lease -> Values.read(step.type(), act(step, List.of(lease)).text("value")));
+  }
+
+  @Override
+  public Consumed consume(Tenure client, Step step) throws Exception {
+    step.onCancel(Thread.currentThread()::interrupt);
+    return client.consume(step.name(), step.options(), lease -> act(step, List.of(lease)));
   }
 
   @Override

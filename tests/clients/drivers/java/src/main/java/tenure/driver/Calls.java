@@ -1,5 +1,6 @@
 package tenure.driver;
 
+import tenure.Consumed;
 import tenure.Outcome;
 import tenure.Outcomes;
 import tenure.Tenure;
@@ -8,6 +9,8 @@ import tools.jackson.databind.node.ObjectNode;
 /** The wrappers of one subject. Each method waits for the end of its call. */
 interface Calls {
   Outcome<Object> once(Tenure client, Step step) throws Exception;
+
+  Consumed consume(Tenure client, Step step) throws Exception;
 
   ObjectNode lease(Tenure client, Step step) throws Exception;
 

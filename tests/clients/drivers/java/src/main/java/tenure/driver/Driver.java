@@ -82,6 +82,7 @@ public final class Driver {
         yield Reports.of("ok");
       }
       case "once" -> once(client, step);
+      case "consume" -> Reports.of(calls.consume(client, step));
       case "lease" -> lease(client, step);
       case "once_many" -> Reports.of(step, calls.many(client, step));
       case "extend" -> {

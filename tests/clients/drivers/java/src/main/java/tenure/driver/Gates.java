@@ -80,6 +80,11 @@ final class Gates {
         new Step(
             Databases.transact(
                 opening.line, leases.get(0), fields -> arrive(step, leases, fields).join().line));
+    if (step.text("do").equals("consume") && how.is("stop")) {
+      // A lost lease does not interrupt its action, which stops by checking it.
+      leases.get(0).lost().toCompletableFuture().join();
+      leases.get(0).check();
+    }
     return obey(how, leases.get(0)::lost, () -> leases.forEach(Lease::keep));
   }
 

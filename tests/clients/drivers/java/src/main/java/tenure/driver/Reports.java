@@ -8,6 +8,7 @@ import java.util.concurrent.CancellationException;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import tenure.CallInterruptedException;
+import tenure.Consumed;
 import tenure.InProgressException;
 import tenure.ItemOutcome;
 import tenure.LockHolder;
@@ -16,6 +17,7 @@ import tenure.OutcomeUnknownException;
 import tenure.Outcomes;
 import tenure.ResultNotEncodableException;
 import tenure.ResultTooLargeException;
+import tenure.RetryLaterException;
 import tenure.TenureException;
 import tenure.UnsureException;
 import tools.jackson.databind.node.ArrayNode;
@@ -31,6 +33,10 @@ final class Reports {
 
   static ObjectNode of(String outcome, Step step, Object value) {
     return of(outcome).put("value", Values.write(step.type(), value));
+  }
+
+  static ObjectNode of(Consumed done) {
+    return done.ran() ? of("ran").put("recorded", done.recorded()) : of("replayed");
   }
 
   static ObjectNode of(Step step, Outcomes<Object> outcomes) {
@@ -70,7 +76,11 @@ final class Reports {
   }
 
   private static ObjectNode classify(Step step, Throwable error) {
-    if (error instanceof InterruptedException
+    if (error instanceof RetryLaterException later) {
+      return of("retry_later")
+          .put("delay_ms", later.delay().toMillis())
+          .set("cause", classify(step, later.getCause()).get("outcome"));
+    } else if (error instanceof InterruptedException
         || error instanceof CancellationException
         || error instanceof CallInterruptedException
         || error.getCause() instanceof CallInterruptedException) {

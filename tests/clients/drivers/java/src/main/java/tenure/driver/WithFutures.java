@@ -12,6 +12,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Supplier;
 import tenure.AsyncTenure;
+import tenure.Consumed;
 import tenure.Lease;
 import tenure.Options;
 import tenure.Outcome;
@@ -44,6 +45,13 @@ final class WithFutures implements Calls {
                     lease ->
                         act(step, List.of(lease))
                             .thenApply(how -> Values.read(step.type(), how.text("value")))));
+  }
+
+  @Override
+  public Consumed consume(Tenure client, Step step) throws Exception {
+    AsyncTenure async = client.async();
+    return await(
+        step, () -> async.consume(step.name(), step.options(), lease -> act(step, List.of(lease))));
   }
 
   @Override
