@@ -16,7 +16,6 @@ import org.springframework.core.annotation.MergedAnnotations;
 import org.springframework.kafka.support.KafkaHeaders;
 import org.springframework.messaging.MessageHeaders;
 import org.springframework.messaging.support.GenericMessage;
-import org.springframework.scheduling.annotation.Async;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
@@ -63,13 +62,6 @@ final class Acknowledgments {
     String where = "@Idempotent on " + ClassUtils.getQualifiedMethodName(method, beanClass);
     if (!isListener && Stream.of(method.getParameterTypes()).anyMatch(TYPES::contains)) {
       LOG.warn(where + ": it is not the listener, so its caller must acknowledge duplicates");
-    } else if (isListener
-        && annotations.isPresent(Async.class)
-        && method.getReturnType() == void.class) {
-      LOG.warn(
-          where
-              + ": an @Async listener loses records in an outage unless it returns a"
-              + " CompletableFuture");
     }
     return isListener;
   }

@@ -9,6 +9,7 @@ import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInvocation;
 import tenure.CallTracker;
 import tenure.Cause;
+import tenure.FingerprintMismatchException;
 import tenure.InProgress;
 import tenure.InProgressException;
 import tenure.Lease;
@@ -18,6 +19,7 @@ import tenure.Options;
 import tenure.Replay;
 import tenure.Tenure;
 import tenure.TransactionBody;
+import tenure.internal.spring.ObservedCalls;
 
 /** One call of an {@link Idempotent} method. */
 record Invocation(
@@ -31,6 +33,9 @@ record Invocation(
       return deduplicate(client);
     } catch (Throwable thrown) {
       tracker.endWithError(thrown);
+      if (thrown instanceof FingerprintMismatchException) {
+        ObservedCalls.mismatched(target.getArguments(), thrown);
+      }
       throw thrown;
     }
   }
@@ -53,6 +58,7 @@ record Invocation(
     if (leased instanceof InProgress held) {
       throw new InProgressException(held);
     }
+    ObservedCalls.replayed(target.getArguments());
     return duplicate(() -> ((Replay) leased).value(method.codec));
   }
 

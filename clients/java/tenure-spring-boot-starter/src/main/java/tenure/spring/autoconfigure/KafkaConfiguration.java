@@ -1,5 +1,6 @@
 package tenure.spring.autoconfigure;
 
+import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.context.SmartLifecycle;
@@ -23,7 +24,9 @@ final class KafkaConfiguration {
    */
   @Bean
   SmartLifecycle kafkaRedeliveryInstaller(
-      KafkaRedelivery redelivery, ObjectProvider<KafkaListenerEndpointRegistry> registries) {
+      KafkaRedelivery redelivery,
+      ObjectProvider<KafkaListenerEndpointRegistry> registries,
+      ListableBeanFactory beans) {
     return new SmartLifecycle() {
       @Override
       public void start() {
@@ -31,8 +34,13 @@ final class KafkaConfiguration {
           for (var container : registry.getListenerContainers()) {
             if (container instanceof AbstractMessageListenerContainer<?, ?> known) {
               redelivery.applyTo(known);
+            } else {
+              UnprotectedListeners.warnOf(container);
             }
           }
+        }
+        if (registries.stream().anyMatch(it -> !it.getListenerContainerIds().isEmpty())) {
+          UnprotectedListeners.warnOfAsyncMethods(beans);
         }
       }
 

@@ -29,8 +29,7 @@ import tenure.InvalidArgumentException;
  * <p>The starter applies this to each {@code @KafkaListener} that exists at startup, except share
  * consumers. A listener that returns a future or a {@code Mono}, or has {@code asyncAcks}, is
  * protected only if it is a {@code @KafkaListener} without a container transaction. An
- * {@code @Async} listener that returns {@code void} is not protected. Neither is a batch that
- * Spring's error handler is already retrying after another exception.
+ * {@code @Async} listener that returns {@code void} is not protected.
  */
 public final class KafkaRedelivery {
   private static final Log LOG = LogFactory.getLog(KafkaRedelivery.class);

@@ -2,12 +2,14 @@ package tenure.spring.kafka;
 
 import java.util.Collection;
 import java.util.List;
+import java.util.function.BiFunction;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.common.TopicPartition;
 import org.springframework.kafka.KafkaException;
 import org.springframework.kafka.listener.CommonErrorHandler;
+import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.support.TopicPartitionOffset;
 
@@ -47,8 +49,16 @@ record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery
       Consumer<?, ?> consumer,
       MessageListenerContainer container,
       Runnable listener) {
-    redeliverIfDue(thrown, records, consumer, container);
-    others.handleBatch(thrown, records, consumer, container, listener);
+    handleFailures(
+        thrown,
+        records,
+        consumer,
+        container,
+        listener,
+        (failure, retries) -> {
+          others.handleBatch(failure, records, consumer, container, retries);
+          return ConsumerRecords.empty();
+        });
   }
 
   @Override
@@ -58,8 +68,35 @@ record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery
       Consumer<?, ?> consumer,
       MessageListenerContainer container,
       Runnable listener) {
-    redeliverIfDue(thrown, records, consumer, container);
-    return others.handleBatchAndReturnRemaining(thrown, records, consumer, container, listener);
+    return handleFailures(
+        thrown,
+        records,
+        consumer,
+        container,
+        listener,
+        (failure, retries) ->
+            others.handleBatchAndReturnRemaining(failure, records, consumer, container, retries));
+  }
+
+  /** Handles a batch's first failure, and those that its retries withhold from {@code handler}. */
+  private <K, V> ConsumerRecords<K, V> handleFailures(
+      Exception thrown,
+      ConsumerRecords<?, ?> records,
+      Consumer<?, ?> consumer,
+      MessageListenerContainer container,
+      Runnable listener,
+      BiFunction<Exception, Runnable, ConsumerRecords<K, V>> handler) {
+    boolean namesRecords = others instanceof DefaultErrorHandler;
+    var retries =
+        new BatchRetries(listener, records, consumer, container, redelivery, namesRecords);
+    ConsumerRecords<K, V> remaining = ConsumerRecords.empty();
+    Exception failure = retries.identify(thrown);
+    while (failure != null) {
+      redeliverIfDue(failure, records, consumer, container);
+      remaining = handler.apply(failure, retries);
+      failure = retries.takeWithheld();
+    }
+    return remaining;
   }
 
   /**

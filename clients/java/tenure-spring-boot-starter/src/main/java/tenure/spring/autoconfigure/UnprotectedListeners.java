@@ -1,0 +1,63 @@
+package tenure.spring.autoconfigure;
+
+import java.lang.reflect.Method;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.core.MethodIntrospector;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.core.annotation.MergedAnnotations;
+import org.springframework.core.annotation.MergedAnnotations.SearchStrategy;
+import org.springframework.kafka.annotation.KafkaHandler;
+import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.listener.MessageListenerContainer;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils.MethodFilter;
+
+/** Warns of the Kafka listeners whose failures never reach an error handler of the starter. */
+final class UnprotectedListeners {
+  private static final Log LOG = LogFactory.getLog(UnprotectedListeners.class);
+
+  private UnprotectedListeners() {}
+
+  static void warnOf(MessageListenerContainer container) {
+    String kind = container.getClass().getSimpleName().startsWith("Share") ? "share " : "";
+    warn("the " + kind + "consumer " + container.getListenerId(), "");
+  }
+
+  static void warnOfAsyncMethods(ListableBeanFactory beans) {
+    for (String name : beans.getBeanNamesForType(Object.class, false, false)) {
+      Class<?> bean = beans.getType(name, false);
+      if (bean != null && !bean.getName().startsWith("org.springframework.")) {
+        Class<?> type = ClassUtils.getUserClass(bean);
+        for (Method method : asyncListeners(type)) {
+          warn(
+              "the void @Async listener " + ClassUtils.getQualifiedMethodName(method, type),
+              ", or return a CompletableFuture");
+        }
+      }
+    }
+  }
+
+  private static Iterable<Method> asyncListeners(Class<?> type) {
+    boolean isAllAsync = AnnotatedElementUtils.hasAnnotation(type, Async.class);
+    MethodFilter isUnprotected =
+        method -> {
+          var annotations = MergedAnnotations.from(method, SearchStrategy.TYPE_HIERARCHY);
+          return method.getReturnType() == void.class
+              && (isAllAsync || annotations.isPresent(Async.class))
+              && (annotations.isPresent(KafkaListener.class)
+                  || annotations.isPresent(KafkaHandler.class));
+        };
+    return MethodIntrospector.selectMethods(type, isUnprotected);
+  }
+
+  private static void warn(String listener, String orElse) {
+    LOG.warn(
+        listener
+            + " gets no redelivery, so with @Idempotent or once it loses records while a key is"
+            + " held or Tenure is unavailable: use Tenure.consume"
+            + orElse);
+  }
+}
