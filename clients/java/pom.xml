@@ -170,6 +170,13 @@
     </profile>
 
     <profile>
+      <id>queues</id>
+      <modules>
+        <module>../../tests/queues/spring</module>
+      </modules>
+    </profile>
+
+    <profile>
       <id>example</id>
       <modules>
         <module>example</module>

@@ -1,0 +1,3 @@
+package queues;
+
+record Order(String id, int amount) {}
