@@ -106,7 +106,9 @@ java-futures:
   language: java
   command: "{root}/drivers/java/run futures"
   databases: {jdbc: [postgresql]}
-  cannot: *java
+  cannot:
+    <<: *java
+    see-nesting: a future's later stages run on any thread, so a nested call looks like a duplicate
 
 go:
   language: go

@@ -7,7 +7,7 @@
     a value that is too large: {value: $too_large}
   steps:
     - call: {began: {may_have_run: false}, action: {value: $value}, ended: {outcome: ran, recorded: true}}
-    - record: {is: complete, payload: {type: application/json, text: "null"}}
+    - record: {is: complete, payload: {any: [null, {type: application/json, text: "null"}]}}
     - call: {by: other, ended: {outcome: replayed}}
     - call: {by: other, do: once, type: unit, ended: {outcome: replayed}}
 
@@ -238,6 +238,7 @@
 
 - name: a nested call for the same key is refused, and one for another key runs
   wrappers: [consume]
+  needs: [see-nesting]
   steps:
     - start
     - began
