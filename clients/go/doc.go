@@ -6,7 +6,7 @@
 //
 // Make one [Client] and share it. Then, from the most convenient to the most basic:
 //
-//   - [Once] runs one action, and [OnceMany] the actions for a poll of a queue.
+//   - [Once] runs one action, [Consume] the action for a queue's message, and [OnceMany] those for a poll.
 //   - [Client.Lock] is a mutex or a semaphore, and with [Client.Holders] a leader election.
 //   - [Client.Hold] and [Client.Lease] hold a record with heartbeats, for a job.
 //   - [Client.Acquire], [Client.Complete] and the other commands leave the heartbeats to you.

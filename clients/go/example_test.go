@@ -186,7 +186,7 @@ func ExampleOnceMany() {
 	}
 	handle := func(_ context.Context, m Message) error { fmt.Println("handling", m.ID); return nil }
 
-	// Add the errors of your own action that no retry can fix.
+	// Add your own permanent errors.
 	isPermanent := func(err error) bool {
 		var refused *tenure.RefusedError
 		return errors.Is(err, tenure.ErrFingerprintMismatch) || errors.As(err, &refused) && refused.Field == "key"
