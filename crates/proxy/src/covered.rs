@@ -1,6 +1,5 @@
 //! A request of a covered route: its sender, and the layer.
 
-use std::sync::Once;
 use std::time::Duration;
 
 use http::header::HOST;
@@ -16,6 +15,7 @@ use tracing::warn;
 use crate::body::Body;
 use crate::delivery::{Receiver, acknowledge};
 use crate::forward::{Forward, Ran, redirects_to};
+use crate::hourly::Hourly;
 use crate::metrics::Metrics;
 use crate::principal::{Authenticator, Identity};
 use crate::problem::Problem;
@@ -56,8 +56,8 @@ pub(crate) struct Covered {
     is_optional: bool,
     /// Where requests without a principal go, if they may pass through.
     anonymous: Option<Upstream>,
-    /// Logs the first anonymous request that has a key.
-    first_anonymous: Once,
+    /// Limits the warnings of anonymous requests that have a key.
+    anonymous_warning: Hourly,
     pub(crate) layer: IdempotencyLayer,
     service: Idempotent<Forward>,
 }
@@ -101,7 +101,7 @@ impl Covered {
         let (gate, builder) = match route.mode {
             Mode::PassThrough => return Ok(None),
             Mode::Key(principal) => {
-                (Gate::Key(Box::new(Authenticator::new(principal, tls)?)), builder)
+                (Gate::Key(Box::new(Authenticator::new(principal, &upstream, tls)?)), builder)
             }
             Mode::Webhook(webhook) => {
                 let id = |parts: &Parts| parts.extensions.get().map(|DeliveryId(id)| id.clone());
@@ -123,7 +123,7 @@ impl Covered {
             separate_by,
             is_optional,
             anonymous,
-            first_anonymous: Once::new(),
+            anonymous_warning: Hourly::default(),
             layer,
             service,
         }))
@@ -192,14 +192,12 @@ impl Covered {
         upstream: &Upstream,
         request: Request<Body>,
     ) -> Result<Response<Body>, Response<Body>> {
-        if request.headers().contains_key(&self.key_header) {
-            self.first_anonymous.call_once(|| {
-                warn!(
-                    route = self.path,
-                    "a request has a key but no principal, so it is not deduplicated. If it is \
-                     from a user, check how the route identifies callers. This is logged once"
-                );
-            });
+        if request.headers().contains_key(&self.key_header) && self.anonymous_warning.is_due() {
+            warn!(
+                route = self.path,
+                "a request has a key but no principal, so it is not deduplicated. If it is from a \
+                 user, check how the route identifies callers. This is logged at most once per hour"
+            );
         }
         let mut response = upstream.send(request).await.map_err(Problem::response)?;
         response.extensions_mut().insert(Anonymous);

@@ -32,6 +32,7 @@ mod covered;
 mod delivery;
 mod fields;
 mod forward;
+mod hourly;
 mod listen;
 mod metrics;
 mod pointer;

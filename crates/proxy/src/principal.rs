@@ -26,6 +26,10 @@ const AUTH: Duration = Duration::from_secs(10);
 const AUTH_BYTES: usize = 1024 * 1024;
 /// The principal of all callers of a single tenant. Records hold its hash.
 const EVERYBODY: &str = "single-tenant";
+/// The headers with which frameworks let a request replace its method.
+const METHOD_OVERRIDES: [&str; 3] =
+    ["x-http-method-override", "x-http-method", "x-method-override"];
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// How the proxy learns who a caller is. Each principal has its own keys.
 #[derive(Debug, Clone)]
@@ -95,10 +99,16 @@ pub(crate) struct AuthRefusal;
 pub(crate) struct Authenticator {
     principal: Principal,
     service: Option<Upstream>,
+    /// Whether the authentication service has the upstream's address.
+    is_upstream: bool,
 }
 
 impl Authenticator {
-    pub(crate) fn new(principal: Principal, tls: Option<&ClientTls>) -> Result<Self, Invalid> {
+    pub(crate) fn new(
+        principal: Principal,
+        upstream: &Upstream,
+        tls: Option<&ClientTls>,
+    ) -> Result<Self, Invalid> {
         let service = match &principal {
             Principal::AuthJson(_, pointer) if !pointer.starts_with('/') => {
                 let reason = "must be a JSON pointer, such as /user/id";
@@ -115,7 +125,8 @@ impl Authenticator {
             }
             Principal::Header(_) | Principal::SingleTenant => None,
         };
-        Ok(Self { principal, service })
+        let is_upstream = service.as_ref().is_some_and(|service| service.has_address_of(upstream));
+        Ok(Self { principal, service, is_upstream })
     }
 
     /// Finds out who has sent a request. Fails if the authentication service does.
@@ -134,6 +145,10 @@ impl Authenticator {
             (Principal::AuthJson(url, pointer), Some(service)) => {
                 let mut asked = subrequest(url, request);
                 accept_only_json(asked.headers_mut());
+                remove_method_overrides(asked.headers_mut());
+                if self.is_upstream {
+                    keep_site(&request.headers, asked.headers_mut());
+                }
                 let response = ask(service, asked).await?;
                 match response.status().is_success() {
                     true => Identity::in_body(response.into_body(), pointer).await,
@@ -154,6 +169,27 @@ fn accept_only_json(headers: &mut HeaderMap) {
     }
     headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+}
+
+/// The application would apply an override to its "current user" endpoint, and could delete the user.
+fn remove_method_overrides(headers: &mut HeaderMap) {
+    // CGI gives `X_HTTP_Method` the variable of `X-HTTP-Method`.
+    let is_override =
+        |name: &&HeaderName| METHOD_OVERRIDES.contains(&&*name.as_str().replace(['_', '.'], "-"));
+    let overrides: Vec<_> = headers.keys().filter(is_override).cloned().collect();
+    for name in overrides {
+        headers.remove(name);
+    }
+}
+
+/// An application with several sites must look the caller up in the site that the request is for.
+fn keep_site(request: &HeaderMap, lookup: &mut HeaderMap) {
+    for name in [HOST, X_FORWARDED_HOST].into_iter().filter(|name| request.contains_key(name)) {
+        lookup.remove(&name);
+        for value in request.get_all(&name) {
+            lookup.append(&name, value.clone());
+        }
+    }
 }
 
 /// A GET with the caller's header fields, as Traefik and Caddy send it to such a service.

@@ -84,6 +84,11 @@ impl Upstream {
         Ok(Self { url, connector, client })
     }
 
+    /// Whether both have the same scheme, host and port.
+    pub(crate) fn has_address_of(&self, other: &Self) -> bool {
+        self.url.scheme == other.url.scheme && self.url.authority == other.url.authority
+    }
+
     /// Sends a request once. Of its target, only path and query count.
     pub(crate) fn send(
         &self,
