@@ -29,6 +29,8 @@
 //! - These methods panic if they are called by async code, which must not block its runtime.
 //! - A forked process needs a new client.
 
+mod consume;
+
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -61,6 +63,8 @@ use crate::once::leased::{LeaseError, Leased};
 use crate::once::policy::ErrorPolicy;
 use crate::once::run::{Begun, Done, replayed};
 use crate::value::key::Key;
+
+pub use consume::Consume;
 
 /// A synchronous client: each method blocks its thread until the response arrives. It is cheap to
 /// clone. A blocking call from async code panics.

@@ -7,8 +7,8 @@
 //! twice.
 //!
 //! [`Client::once`] does everything: it acquires the record, runs the action under heartbeats and
-//! records the result, or returns the result of an earlier run. [`Client::once_many`] does that for
-//! a batch of messages. Call [`Client::close`] before the program exits.
+//! records the result, or returns the result of an earlier run. [`Client::consume`] does that for
+//! a queue's message, and [`Client::once_many`] for a batch. Call [`Client::close`] before the program exits.
 //! [`Client::lock`] runs a block under a mutex or a semaphore, and [`Client::holders`] follows its holder.
 //! [`Client::lease`] gives a [`Lease`], a guard that sends heartbeats, for actions
 //! that do not fit into `once`. [`Client::acquire`] and similar methods send single commands.
@@ -207,6 +207,7 @@ struct Manual;
 pub mod blocking;
 mod builder;
 mod call;
+mod consume;
 mod earlier_names;
 mod events;
 mod lease;
@@ -224,6 +225,8 @@ pub use call::operations::{
     AbandonOutcome, AcquireAllOutcome, AcquireOutcome, CompleteOutcome, EraseOutcome,
     ExtendOutcome, PurgeOutcome, ReleaseOutcome, new_acquire, new_attempt,
 };
+pub use consume::Consume;
+pub use consume::outcome::{ConsumeError, Consumed, RetryCause, RetryLater};
 #[allow(deprecated, reason = "they are for the programs that use them")]
 pub use earlier_names::*;
 pub use events::{Event, Observer};

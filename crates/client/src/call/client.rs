@@ -25,6 +25,7 @@ use crate::call::route::{CONNECTIONS, Route};
 use crate::call::send::{Failure, Patience, send};
 use crate::call::settle::{settle, settle_refusal};
 use crate::call::trace;
+use crate::consume::wait_log::WaitLog;
 use crate::events::{Event, Events, Observer};
 use crate::lease::background::Background;
 use crate::lease::boottime::{BootTime, RealBootTime};
@@ -87,6 +88,7 @@ pub(crate) struct Shared {
     pub(crate) queues: Arc<Queues>,
     pub(crate) withdrawals: Semaphore,
     pub(crate) events: Events,
+    pub(crate) wait_log: WaitLog,
 }
 
 /// Whether a request may be sent again.
@@ -213,6 +215,7 @@ impl Client {
             record_for: record_for.min(CALL_MAX),
             close_timeout: close_timeout.min(CALL_MAX),
             background: Background::default(),
+            wait_log: WaitLog::default(),
             pending: Arc::default(),
             behind,
             near_behind,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use tenure_state_machine::Name;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -20,12 +21,19 @@ tokio::task_local! {
 
 /// Runs part of an action or of a lock's block. It may take further locks while its client closes.
 pub(crate) fn as_action<R>(lease: &Arc<Held>, part: impl FnOnce() -> R) -> R {
+    lease.enclosing.get_or_init(|| IN_ACTION.try_with(Arc::downgrade).unwrap_or_default());
     IN_ACTION.sync_scope(Arc::clone(lease), part)
 }
 
 /// The lease of the innermost action or block that is running in this task or thread.
 pub(crate) fn enclosing_lease() -> Option<Arc<Held>> {
     IN_ACTION.try_with(Arc::clone).ok()
+}
+
+/// Whether the caller runs in an action, at any depth, that still holds this record.
+pub(crate) fn is_in_action_of(name: &Name) -> bool {
+    std::iter::successors(enclosing_lease(), |held| held.enclosing.get()?.upgrade())
+        .any(|held| held.name == *name && held.over().is_none())
 }
 
 fn is_in_action() -> bool {

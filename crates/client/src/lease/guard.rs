@@ -62,7 +62,8 @@ pub enum AdoptError {
 impl Client {
     /// Makes a guard for a token that was acquired earlier, by [`Client::acquire`] or by a process
     /// that has stored the token. Extends the lease, and keeps it with heartbeats. If heartbeats
-    /// fail, the lease counts as lost a tenth of its length before it expires.
+    /// fail, the lease counts as lost a tenth of its length before it expires. For a semaphore,
+    /// pass the name of the held slot, from [`Name::slot`] and [`LeaseHandle::slot`].
     ///
     /// # Errors
     /// [`AdoptError`]. The lease may have been extended, but nothing else has changed.
@@ -78,8 +79,8 @@ impl Client {
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let lease = Duration::from_millis(command::lease_ms(Some(lease_ms))?);
         let terms = Terms { lease, margin: lease / MARGIN_PART, ..Terms::default() };
-        let grant = Grant { resumed: true, ..Grant::default() };
-        self.confirm(name, token, terms, grant).await
+        let grant = Grant { resumed: true, slot: name.slot_number(), ..Grant::default() };
+        self.confirm(name.slot(0), token, terms, grant).await
     }
 
     /// Extends a lease to get the time of a send, from which its deadline is counted. Then makes a
@@ -187,7 +188,8 @@ impl Lease {
         self.why_lost().is_some()
     }
 
-    /// Why the lease is lost, or `None` if it is not lost.
+    /// Why the lease is lost, or `None` if it is not lost. A lease whose result is stored cannot be
+    /// lost any more.
     #[must_use]
     pub fn why_lost(&self) -> Option<Lost> {
         self.hold.held.look(self.handle.clock.now());

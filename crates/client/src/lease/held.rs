@@ -1,6 +1,7 @@
 //! What the holder knows about one lease: its deadline, and whether it is lost.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
 use tenure_api::defaults::HEARTBEATS;
@@ -51,6 +52,8 @@ pub(crate) struct Terms {
     pub(crate) max_hold: Option<Duration>,
     /// Whether the lease is a lock, which need not leave a trace of a side effect.
     pub(crate) is_lock: bool,
+    /// Whether the same call has begun the action before, under a record that may be gone.
+    pub(crate) is_rerun: bool,
 }
 
 impl Terms {
@@ -103,6 +106,8 @@ pub(crate) struct Held {
     pub(crate) grant: Grant,
     pub(crate) steps: Steps,
     pub(crate) inner_results: InnerResults,
+    /// The lease in whose action this lease's action runs.
+    pub(crate) enclosing: OnceLock<Weak<Held>>,
     condition: watch::Sender<Condition>,
     /// Whether the action has said that it may have had its effect.
     is_kept: AtomicBool,
@@ -125,6 +130,8 @@ struct Condition {
     /// Whether the holder ended the lease before it was lost. Then the action must stop in every
     /// thread, even if the token still holds the record.
     ended: bool,
+    /// The cluster has stored the result, so nothing can be lost any more.
+    is_recorded: bool,
 }
 
 impl Condition {
@@ -156,6 +163,7 @@ impl Held {
             beating: false,
             lost: None,
             ended: false,
+            is_recorded: false,
         };
         let (condition, is_kept) = (watch::Sender::new(condition), AtomicBool::new(false));
         Self {
@@ -165,6 +173,7 @@ impl Held {
             grant,
             steps: Steps::default(),
             inner_results: InnerResults::default(),
+            enclosing: OnceLock::new(),
             condition,
             is_kept,
             is_counted: AtomicBool::new(false),
@@ -244,12 +253,12 @@ impl Held {
                 if let Some(lost) = why(&condition) {
                     return lost;
                 }
-                condition.stops_at()
+                (!condition.is_recorded).then(|| condition.stops_at())
             };
             tokio::select! {
                 // `self` owns the sender, so this never fails.
                 _ = changes.changed() => {}
-                () = clock.sleep_about_until(deadline) => {}
+                () = clock.sleep_about_until(deadline.unwrap_or_default()), if deadline.is_some() => {}
             }
         }
     }
@@ -283,7 +292,7 @@ impl Held {
     /// answer after the deadline is too late, because the holder may have stopped already.
     pub(crate) fn extended(&self, sent_at: Duration, now: Duration, lease_until_ms: u64) {
         self.condition.send_if_modified(|condition| {
-            if condition.lost.is_some() {
+            if condition.lost.is_some() || condition.is_recorded {
                 return false;
             }
             if condition.deadline <= now {
@@ -320,10 +329,17 @@ impl Held {
     /// Marks the lease as lost. The first reason is kept.
     pub(crate) fn lose(&self, lost: Lost) {
         self.condition.send_if_modified(|condition| {
-            let first = condition.lost.is_none();
-            condition.lost.get_or_insert(lost);
+            let first = condition.lost.is_none() && !condition.is_recorded;
+            if first {
+                condition.lost = Some(lost);
+            }
             first
         });
+    }
+
+    /// Notes that the cluster has stored the result.
+    pub(crate) fn recorded(&self) {
+        self.condition.send_modify(|condition| condition.is_recorded = true);
     }
 }
 

@@ -289,6 +289,7 @@ impl Hold {
         let error = match completed {
             Ok(CompleteOutcome::Completed(done) | CompleteOutcome::AlreadyComplete(done)) => {
                 self.state.lock().is_recorded = true;
+                self.held.recorded();
                 self.count(Event::Ran);
                 self.settle();
                 return Ok(done);

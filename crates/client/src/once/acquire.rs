@@ -136,6 +136,7 @@ impl Client {
                 took_over,
             } => {
                 let is_manual = ttl_until_ms == NEVER_MS;
+                let resumed = resumed || terms.is_rerun;
                 let grant = Grant { took_over, resumed, is_manual, fingerprint, slot };
                 if grant.took_over.is_some() {
                     self.shared.events.emit(&name, Event::TookOver);

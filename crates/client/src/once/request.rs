@@ -40,6 +40,8 @@ pub struct LeaseRequest {
     max_hold: Option<Duration>,
     /// Set for a lock: how it warns of an outage.
     lock: Option<Warn>,
+    /// Whether its call has begun the action before.
+    pub(crate) is_rerun: bool,
 }
 
 impl Client {
@@ -59,6 +61,7 @@ impl Client {
             limit: 1,
             max_hold: None,
             lock: None,
+            is_rerun: false,
         }
     }
 
@@ -171,7 +174,8 @@ impl LeaseRequest {
         if self.max_hold.is_some_and(|limit| limit.is_zero()) {
             return Err(Invalid::argument("max_hold", "must be more than 0"));
         }
-        Ok(Terms { lease, margin, max_hold: self.max_hold, is_lock: self.lock.is_some() })
+        let Self { max_hold, is_rerun, .. } = *self;
+        Ok(Terms { lease, margin, max_hold, is_lock: self.lock.is_some(), is_rerun })
     }
 
     pub(crate) fn acquire_command(&self, terms: Terms) -> Result<Acquire, Invalid> {

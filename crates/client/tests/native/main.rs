@@ -12,6 +12,7 @@ mod calls;
 mod earlier_names;
 mod early;
 mod endings;
+mod guards;
 mod lease;
 mod locks;
 mod many;

@@ -3,6 +3,7 @@
 //! `tenure-driver async` runs each step as a task, and `tenure-driver blocking` as a thread.
 
 mod action;
+mod consume;
 mod driver;
 mod locks;
 mod outcome;

@@ -22,7 +22,7 @@ use crate::action;
 use crate::driver::{Driver, Line, Thrown};
 use crate::outcome::{self, plain, with};
 use crate::values::{Type, with_type};
-use crate::{locks, receipts, serve};
+use crate::{consume, locks, receipts, serve};
 
 type Performed = anyhow::Result<Value>;
 
@@ -66,6 +66,7 @@ async fn perform_async(driver: &Arc<Driver>, step: &Line) -> Performed {
             Ok(plain("ok"))
         }
         "once" => with_type!(step, T => once::<T>(driver, step).boxed().await),
+        "consume" => consume::consume(driver, step).boxed().await,
         "serve" => serve::serve(driver, step).await,
         "lease" => lease(driver, step).boxed().await,
         "lock" => locks::lock(driver, step).boxed().await,
@@ -87,6 +88,7 @@ fn perform_blocking(driver: &Arc<Driver>, step: &Line, runtime: &Handle) -> Perf
             Ok(plain("ok"))
         }
         "once" => with_type!(step, T => thread.once::<T>(&client()?)),
+        "consume" => consume::consume_blocking(driver, step, &client()?, runtime),
         "lease" => thread.lease(&client()?),
         "lock" => locks::lock_blocking(driver, step, &client()?, runtime),
         "holders" => locks::holders_blocking(step, &client()?),
@@ -159,15 +161,18 @@ macro_rules! set_request {
     };
 }
 
-fn set_once(once: Once, step: &Line) -> Once {
-    let on_error = step.text("on_error").map(|choice| match choice {
+pub(crate) fn on_error(step: &Line) -> Option<OnError> {
+    step.text("on_error").map(|choice| match choice {
         "release" => OnError::Release,
         "abandon" => OnError::Abandon,
         _ => OnError::Keep,
-    });
+    })
+}
+
+fn set_once(once: Once, step: &Line) -> Once {
     let once = if step.flag("strict") { once.strict() } else { once };
     let once = if step.flag("return_early") { once.return_early() } else { once };
-    set!(set_request!(once, step), on_error: on_error)
+    set!(set_request!(once, step), on_error: on_error(step))
 }
 
 fn set_lease(request: LeaseRequest, step: &Line) -> LeaseRequest {
