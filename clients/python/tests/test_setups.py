@@ -142,6 +142,51 @@ def test_three_sends_find_what_escapes_in_fastapi(site: Site, flaw: str | None) 
 
 
 @on_postgresql
+@pytest.mark.parametrize("status", [401, 404, 429, 503])
+def test_three_sends_return_a_refusal(site: Site, status: int) -> None:
+    def refuse() -> None:
+        raise fastapi.HTTPException(status)
+
+    app = site.fastapi().app
+    app.post("/refusals")(refuse)
+    with TestClient(app, headers={"Authorization": "Bearer ada"}) as http:
+        response = manual.three_sends.send_three_times(partial(http.post, "/refusals"), site.count)
+    assert response.status_code == status
+
+
+@on_postgresql
+def test_three_sends_find_a_request_without_protection(site: Site) -> None:
+    app = site.fastapi().app
+    app.post("/nothing")(lambda: None)
+    with TestClient(app) as anonymous, pytest.raises(AssertionError, match="not protected"):
+        manual.three_sends.send_three_times(partial(anonymous.post, "/nothing"), site.count)
+
+
+@on_postgresql
+@pytest.mark.parametrize(("checks_early", "keyed_status"), [(False, 500), (True, 409)])
+def test_a_deferred_constraint(site: Site, checks_early: bool, keyed_status: int) -> None:
+    def duplicate(db: Any) -> None:
+        execute(db, f"INSERT INTO {site.name} (seat) VALUES (1), (1)")
+        try:
+            if checks_early:
+                execute(db, "SET CONSTRAINTS ALL IMMEDIATE")
+            db.commit()
+        except sqlalchemy.exc.IntegrityError:
+            raise fastapi.HTTPException(409) from None
+
+    with site.engine.begin() as db:
+        execute(db, f"ALTER TABLE {site.name} ADD seat integer UNIQUE INITIALLY DEFERRED")
+    page = site.fastapi()
+    session = fastapi.Depends(page.get_db)
+    page.app.post("/seats")(lambda db=session: duplicate(db))
+    user = {"Authorization": "Bearer ada"}
+    with TestClient(page.app, headers=user, raise_server_exceptions=False) as http:
+        assert http.post("/seats").status_code == 409
+        assert http.post("/seats", headers={"Idempotency-Key": "k"}).status_code == keyed_status
+    assert site.count() == 0
+
+
+@on_postgresql
 def test_the_lock_timeout_ends_a_freeze_of_the_event_loop(site: Site) -> None:
     def lock(db: Any) -> None:
         execute(db, f"UPDATE {site.name} SET id = id")
