@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import socket
-import threading
+import sys
 from typing import Any, Callable
 
 from tenure import native
@@ -64,13 +65,19 @@ class Lookups:
         lookup = Lookup()
         avoids_greenlets = self._is_native and native.is_green()
         call = (native.getaddrinfo if avoids_greenlets else socket.getaddrinfo), host, port
-        try:
-            if self._is_native:
-                native.start_thread(lookup.run, call)
-            else:
-                threading.Thread(None, lookup.run, "tenure-lookup", call, daemon=True).start()
-        except RuntimeError:
-            # Python starts no thread while it shuts down.
+        if not self._start(lookup, call):
             lookup.run(*call)
         self._latest[host, port] = lookup
         return lookup
+
+    def _start(self, lookup: Lookup, call: tuple[Any, ...]) -> bool:
+        """False while Python shuts down. It then refuses a new thread, or never runs it."""
+        if sys.is_finalizing():
+            return False
+        # Not threading.Thread, which an application's tests may have mocked.
+        start = native.start_thread if self._is_native else _thread.start_new_thread
+        try:
+            start(lookup.run, call)
+        except RuntimeError:
+            return False
+        return True

@@ -324,7 +324,7 @@ class Connections:
 
     def _open(self, address: Address, until: float) -> _Connection:
         """Opens a connection. Raises OSError, or UnicodeError for a host name that is none."""
-        if is_literal(address.host):
+        if is_literal(address.host) or _is_connecting_replaced():
             raw = socket.create_connection((address.host, address.port), _left(until))
         else:
             raw = _connect(self._look_up(address, until), until)
@@ -347,6 +347,12 @@ class Connections:
         finally:
             lookup.wakers.discard(woken.ring)
         return lookup.addresses()
+
+
+def _is_connecting_replaced() -> bool:
+    """A mock or a tunnel in place of ``create_connection`` must get the host's name."""
+    module = getattr(socket.create_connection, "__module__", None)
+    return module not in ("socket", "gevent.socket", "eventlet.green.socket")
 
 
 def _left(until: float) -> float:
