@@ -24,6 +24,7 @@ mod interrupts;
 mod limits;
 mod listing;
 mod metrics;
+mod mistakes;
 mod openapi;
 mod restore;
 mod run;

@@ -24,6 +24,7 @@ pub(crate) mod records;
 pub(crate) mod recover;
 mod replace;
 pub(crate) mod restore;
+mod running_voters;
 mod scrub;
 pub(crate) mod test;
 pub(crate) mod top;

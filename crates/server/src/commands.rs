@@ -298,7 +298,7 @@ impl Cli {
             Command::AdminCredential(args) => args.run(),
             Command::LogName(args) => block_on(Threads::One, args.run(format)),
             Command::Backup(args) => block_on(Threads::One, args.run(format)),
-            Command::Restore(args) => args.run(format),
+            Command::Restore(args) => block_on(Threads::One, args.run(format)),
             Command::Recover(args) => block_on(Threads::Many, args.run(format)),
             Command::Test(args) => block_on(Threads::One, args.run(format)),
             Command::Chaos(args) => block_on(Threads::Many, chaos::run(args, format)),

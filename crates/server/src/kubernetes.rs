@@ -9,6 +9,7 @@ mod certificates;
 mod founder;
 mod guards;
 mod setup;
+mod site;
 mod state;
 
 use std::process::ExitCode;
@@ -39,7 +40,7 @@ impl Args {
             Action::Setup(args) => args.run().await,
             Action::Node(args) => args.run().await,
             Action::Backup(args) => args.run(format).await,
-            Action::Restore(args) => args.run(format),
+            Action::Restore(args) => args.run(format).await,
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::state::StateStore;
 
 pub use error::OpenError;
 pub use identity::{Identity, reassign_node_id};
-pub(crate) use identity::{create_log, read_identity, read_lost_id};
+pub(crate) use identity::{create_log, read_identity, read_lost_id, write_lost_id};
 pub use medium::Disk;
 pub use seen::SeenVoters;
 

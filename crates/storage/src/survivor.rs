@@ -19,6 +19,7 @@ use crate::encoded::{LogId, Vote};
 use crate::log::{LogStore, Surveyed};
 use crate::open::{
     Disk, Identity, OpenError, Storage, check_not_interrupted, open, read_identity, read_lost_id,
+    write_lost_id,
 };
 use crate::state::{Meta, Snapshot, StateStore, newest_tree};
 
@@ -156,9 +157,16 @@ pub async fn recover_checked(
     let (copy, new) = (scratch.join("old"), scratch.join("new"));
     let begun = async {
         copy_dir(&*files, dir, &copy).map_err(failed)?;
+        let open_log = |dir: &Path| files.open(&dir.join(LOG), Layout::Log);
+        let lost_id = open_log(&copy).and_then(|log| read_lost_id(&*log)).map_err(failed)?;
         let storage = open(disk, &copy, begin.node_id, None)?;
         let snapshot = storage.state.apply_whole_log().await.map_err(failed)?;
-        succeed(disk, &storage, &snapshot, &new, begin, check)
+        let begun = succeed(disk, &storage, &snapshot, &new, begin, check)?;
+        // The settings of a node that has replaced another one still have that one's id.
+        if let Some(id) = lost_id {
+            open_log(&new).and_then(|log| write_lost_id(&*log, id)).map_err(failed)?;
+        }
+        Ok::<_, RecoverError>(begun)
     };
     let begun = begun.await.inspect_err(|_| drop(files.remove(&scratch)))?;
     let kept = beside(dir, &format!("before-{}", begun.incarnation));

@@ -1,7 +1,5 @@
 //! `tenure recover`: makes a new cluster from the disk of one survivor, after a majority was lost.
 
-mod probe;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,14 +15,12 @@ use tenure_storage::{
     Disk, Member, NewestStamp, Survey, finish_recovery, recover_checked, survey_with_stamp,
 };
 
-use super::restore::{Beginning, report};
+use super::restore::{Beginning, USAGE, report};
+use super::running_voters;
 use crate::common::input::{List, items, list};
 use crate::common::interrupt;
 use crate::common::output::{self, Format, say};
 use crate::common::owner::KeepOwner;
-
-/// Exit code when the command needs another flag.
-const USAGE: u8 = 2;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -69,10 +65,6 @@ struct Recovery {
     /// Continue even though acknowledged writes may be lost
     #[arg(long)]
     accept_data_loss: bool,
-    /// Continue even though another voter's address responds to /readyz with 200, for example
-    /// because another cluster uses it now
-    #[arg(long)]
-    ignore_running_voters: bool,
     /// Perform the recovery. Without this flag, the command is a dry run
     #[arg(long)]
     yes: bool,
@@ -170,13 +162,12 @@ impl Recovery {
         let this = this.with_context(|| format!("node {id} is not a member of its cluster"))?;
         let last = survey.last.with_context(|| format!("node {id} has no log"))?;
         let risk = self.risk(&survey.members, id, last)?;
-        let others = survey.members.iter().filter(|member| member.votes && member.id != id);
-        if !self.ignore_running_voters
-            && let Some(MemberSaved { id, http, .. }) = probe::ready(others).await.first()
+        if !beginning.ignore_running_voters
+            && let Some(sign) = running_voters::find(&survey.members, id).await
         {
             say(format_args!(
-                "tenure: nothing was done: the old cluster is still serving, because node {id} \
-                 responds to /readyz at {http}. A recovery would stop that cluster permanently. \
+                "tenure: nothing was done: the old cluster is still serving, because {sign}. \
+                 A recovery would stop that cluster permanently. \
                  Stop all of its nodes first, or rehearse with `tenure backup save --stale`. If \
                  that address belongs to something else now, pass --ignore-running-voters"
             ));
@@ -198,8 +189,9 @@ impl Recovery {
         let member = Member { http: this.http.clone(), rpc: this.rpc.clone() };
         let begin = beginning.of(id, member);
         let _deferral = interrupt::defer()?;
-        let _owner = KeepOwner::of(&dir);
+        let owner = KeepOwner::of(&dir);
         let (begun, kept) = recover_checked(&Disk::real(), &dir, &begin, interrupt::check).await?;
+        owner.into_iter().for_each(KeepOwner::hand_over_all);
         say(format_args!("The old data directory is kept as {}.", kept.display()));
         report(format, &dir, &begin, &begun, &survey.members, None)?;
         Ok(ExitCode::SUCCESS)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use tenure_api::{ClusterStatus, Code, Member, MemberRole, Refusal, Response, SILENT_MS};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::members::{Endpoint, read};
 use crate::common::http::{self, Answer, HttpError};
@@ -16,6 +16,8 @@ use crate::common::output::{Progress, say};
 
 /// Pause between two tries to promote a learner that is behind.
 pub(super) const AGAIN: Duration = Duration::from_millis(500);
+/// A member whose silence has grown by this much less than the time between two checks has responded.
+const HEARD: Duration = Duration::from_millis(100);
 /// The path of the members.
 pub(super) const MEMBERS: &str = "/v1/cluster/members";
 
@@ -34,7 +36,7 @@ pub(super) async fn replace(
     limit: Duration,
 ) -> Result<Answer, HttpError> {
     let steps = Steps { client, address, limit };
-    let status = match steps.status().await? {
+    let status = match steps.status_once_decided(old).await? {
         Ok(status) => status,
         Err(answer) => return Ok(answer),
     };
@@ -96,6 +98,38 @@ impl Steps<'_> {
             return Ok(Err(answer));
         };
         Ok(Ok(endpoint.by_leader().await))
+    }
+
+    /// The status once the member `id` counts as silent, or has responded since this call. A node that
+    /// has just stopped is neither.
+    async fn status_once_decided(
+        &self,
+        id: u64,
+    ) -> Result<Result<ClusterStatus, Answer>, HttpError> {
+        let (mut before, mut progress) = (None, Progress::default());
+        loop {
+            let asked = Instant::now();
+            let status = match self.status().await? {
+                Ok(status) => status,
+                refused => return Ok(refused),
+            };
+            let silent_ms =
+                status.members.iter().find(|it| it.id == id).and_then(|it| it.silent_ms);
+            let Some(silence) = silent_ms.filter(|ms| *ms < SILENT_MS).map(Duration::from_millis)
+            else {
+                return Ok(Ok(status));
+            };
+            // Another node, or a new leader, measures the silence from another moment.
+            let view = (status.id, status.term, status.role);
+            let is_heard = |(earlier_view, earlier, at): (_, Duration, Instant)| {
+                earlier_view == view && silence + HEARD < earlier + (asked - at)
+            };
+            if before.replace((view, silence, Instant::now())).is_some_and(is_heard) {
+                return Ok(Ok(status));
+            }
+            progress.show(&format!("checking whether node {id} responds"));
+            sleep(AGAIN).await;
+        }
     }
 
     /// Adds a learner at the addresses of a lost member, and returns its id.

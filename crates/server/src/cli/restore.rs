@@ -16,13 +16,16 @@ use tenure_state_machine::restore::check_floor;
 use tenure_storage::backup::{Begin, Begun, MemberSaved, Target};
 use tenure_storage::{Disk, Member};
 
-use super::backup;
+use super::{backup, running_voters};
 use crate::common::durations::Millis;
 use crate::common::input::{host_port, read_text};
 use crate::common::interrupt;
 use crate::common::output::{self, Format, say};
 use crate::common::owner::KeepOwner;
 use crate::common::shell::quoted;
+
+/// Exit code when the command needs another flag.
+pub(super) const USAGE: u8 = 2;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:
@@ -75,6 +78,10 @@ pub(super) struct Beginning {
     /// grant the same action to a different caller.
     #[arg(long, required = true)]
     old_cluster_stopped: bool,
+    /// Continue even though another voter of the old cluster seems to be running, for example because
+    /// another cluster uses its address now
+    #[arg(long)]
+    pub(super) ignore_running_voters: bool,
     /// How long the new cluster refuses to grant leases, so that holders from the old cluster have
     /// time to stop. Use at least your usual lease duration
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = hold)]
@@ -121,12 +128,12 @@ impl Beginning {
 
 impl Args {
     /// Restores the backup. Returns the exit code.
-    pub(crate) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let Self { file, data_dir, id, http, rpc, revoke, beginning, .. } = self;
         let given = self.admin_credential_file.as_deref().map(read_principal).transpose()?;
         let input = backup::input(&file)?;
         let _deferral = interrupt::defer()?;
-        let _owner = KeepOwner::of(&data_dir);
+        let owner = KeepOwner::of(&data_dir);
         let mut created = Created::by_restoring_into(&data_dir);
         // Before the first byte is read: a pipe may be silent for long.
         let target = Target::new(&Disk::real(), &data_dir).inspect_err(|_| created.keep())?;
@@ -136,6 +143,21 @@ impl Args {
             ensure!(*found == wanted, "the backup is from cluster {found}, not {wanted}");
         }
         let old = backup.header().members.clone();
+        // A drill has other addresses, and runs beside the old cluster.
+        let is_old_member = old.iter().any(|it| it.id == id && (it.http == http || it.rpc == rpc));
+        if is_old_member
+            && !beginning.ignore_running_voters
+            && let Some(sign) = running_voters::find(&old, id).await
+        {
+            say(format_args!(
+                "tenure: nothing was done: the old cluster is still serving, because {sign}. A \
+                 restore would stop that cluster permanently, and lose its results since the backup. \
+                 If only node {id} has lost its disk, run `tenure cluster replace {id}` instead. \
+                 Otherwise stop all old nodes first. If that address belongs to something else now, \
+                 pass --ignore-running-voters"
+            ));
+            return Ok(output::exit(USAGE));
+        }
         let mut begin = beginning.of(id, Member { http, rpc });
         let mut credential = None;
         let (access, clock_ms) = (&backup.counters().access, backup.counters().clock_ms);
@@ -172,6 +194,7 @@ impl Args {
         begin.access.extend(revoke.into_iter().map(AccessChange::Revoke));
         let begun = target.restore(backup, &begin)?;
         created.keep();
+        owner.into_iter().for_each(KeepOwner::hand_over_all);
         if begun.backup.is_stale {
             backup::warn_of_stale();
         }

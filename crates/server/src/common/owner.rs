@@ -1,5 +1,6 @@
 //! Gives what root creates in a data directory to the directory's owner, so that the service can open it.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -8,12 +9,14 @@ use rustix::process::geteuid;
 
 use super::output::say;
 
-/// When this is dropped, root's files at its path and below go to the earlier owner of that path.
+/// When this is dropped, root's new files at its path and below go to the earlier owner of that path.
 #[derive(Debug)]
 pub(crate) struct KeepOwner {
     path: PathBuf,
     user: u32,
     group: u32,
+    /// What the directory had before. A command that is refused must not give away root's own files.
+    spared: BTreeSet<PathBuf>,
 }
 
 impl KeepOwner {
@@ -24,7 +27,19 @@ impl KeepOwner {
         let (existing, owner) = path.ancestors().find_map(|it| Some((it, it.metadata().ok()?)))?;
         let mut top = existing.canonicalize().ok()?;
         top.extend(path.strip_prefix(existing).ok()?.components().next());
-        (owner.uid() != 0).then(|| Self { path: top, user: owner.uid(), group: owner.gid() })
+        let entries = fs::read_dir(&top).into_iter().flatten().flatten();
+        let spared = entries.map(|entry| entry.path()).collect();
+        (owner.uid() != 0).then(|| Self {
+            path: top,
+            user: owner.uid(),
+            group: owner.gid(),
+            spared,
+        })
+    }
+
+    /// After a command has filled the directory anew, all of it is handed over.
+    pub(crate) fn hand_over_all(mut self) {
+        self.spared.clear();
     }
 
     /// For a command that only reads the data directory `dir`, but creates its lock file.
@@ -34,6 +49,9 @@ impl KeepOwner {
 
     /// Does not follow symbolic links, which the owner could aim at any file.
     fn hand_over(&self, path: &Path) -> io::Result<()> {
+        if self.spared.contains(path) {
+            return Ok(());
+        }
         let found = match path.symlink_metadata() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             found => found?,

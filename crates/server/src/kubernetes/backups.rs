@@ -102,7 +102,7 @@ pub(super) struct Restore {
 }
 
 impl Restore {
-    pub(super) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+    pub(super) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let Self { dir, name, bucket, choose, flags } = self;
         let mut backups = Directory::read(&dir)?;
         let listing = bucket.as_ref().map(|bucket| bucket.join(LISTING));
@@ -118,7 +118,7 @@ impl Restore {
         }
         say(format_args!("restoring {}", file.display()));
         let restore: restore::Args = parse([file.display().to_string()].into_iter().chain(flags))?;
-        restore.run(format)
+        Box::pin(restore.run(format)).await
     }
 }
 

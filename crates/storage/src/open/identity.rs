@@ -82,6 +82,10 @@ pub(crate) fn read_lost_id(log: &dyn Database) -> io::Result<Option<u64>> {
     read_meta(log, LOST)
 }
 
+pub(crate) fn write_lost_id(log: &dyn Database, id: u64) -> io::Result<()> {
+    write_meta(log, LOST, &id)
+}
+
 /// The owner of a data directory, from its log.
 pub(crate) fn read_identity(log: &dyn Database) -> io::Result<Identity> {
     let missing = || io::Error::new(io::ErrorKind::InvalidData, "the log belongs to no node");

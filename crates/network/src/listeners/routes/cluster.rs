@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response as AxumResponse};
 use tenure_api::frame::{Ask, Change, Consistency};
 use tenure_api::gateway::CONFIRM_HEADER;
+use tenure_api::health::Finding;
 use tenure_api::{
     ClusterReport, Fields, Measurements, Refusal, Response, SILENT_MS, Scrubbed, body, query,
 };
@@ -18,6 +19,7 @@ use tenure_state_machine::access::{ClusterVerb, Need};
 
 use super::{NO_BUDGET, Shared, allow, answer, ask, borrowed, invalid, observe, pairs, read};
 use crate::listeners::answers::send;
+use crate::listeners::app::App;
 use crate::maintenance::scrub;
 use crate::request::budget::Priority;
 use crate::request::origin::Origin;
@@ -55,6 +57,9 @@ pub(super) async fn status(
         let mut measured =
             Measurements::new(round_trips, Vec::from_iter(is_full.then_some(status.id)));
         measured.health = app.board.health();
+        if let Some(health) = &mut measured.health {
+            health.findings.extend(hold(&app));
+        }
         measured.max_result_size =
             Some(app.router.result_limits.by_scope()).filter(|sizes| !sizes.is_empty());
         let report = ClusterReport::new(status, &app.state.placement(), app.config.insecure);
@@ -68,6 +73,17 @@ pub(super) async fn status(
         response.headers_mut().insert(RPC, rpc);
     }
     response
+}
+
+/// The hold after a restore or a recovery, while it lasts.
+fn hold(app: &App) -> Option<Finding> {
+    let present_ms = app.time.estimate_ms().unwrap_or(0).max(app.state.applied().clock_ms);
+    let seconds = app.state.held_until_ms()?.saturating_sub(present_ms).div_ceil(1000);
+    let reason = format!(
+        "the cluster was restored or recovered, and grants no lease for another {seconds} s"
+    );
+    let advice = "wait until the hold ends; stored results are replayed meanwhile";
+    (seconds > 0).then(|| Finding::new(None, reason, advice.to_owned()))
 }
 
 pub(super) async fn add_member(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {

@@ -1,0 +1,183 @@
+//! Operator mistakes that must not stop a healthy cluster, and what the commands say during a repair.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::Path;
+
+use serde_json::Value;
+use tenure_jepsen::cluster::{Cluster, Node, Ports, READY_WITHIN};
+use tenure_jepsen::process::{Process, output, tenure};
+use tenure_jepsen::{eventually, http};
+
+use crate::restore::{acquire, complete, restore_flags, run, text, token};
+
+const OVERRIDE: &str = "--ignore-running-voters";
+
+fn save(cluster: &Cluster, file: &Path) {
+    let (code, _, said) = run(&["backup", "save", text(file), "--endpoints", &cluster.endpoints()]);
+    assert_eq!(code, 0, "{said}");
+}
+
+/// Recovers a stopped node without the `lost` ones. Returns the exit code and the messages.
+fn recover(node: &Node, lost: &str, more: &[&str]) -> (i32, String) {
+    let own = ["recover", "--data-dir", text(&node.data_dir), "--lost", lost];
+    let flags = ["--old-cluster-stopped", "--accept-data-loss"];
+    let (code, _, said) = run(&[&own[..], &flags, more].concat());
+    (code, said)
+}
+
+#[test]
+fn restore_refuses_to_take_the_place_of_a_member_while_the_others_serve() {
+    let (mut cluster, home) = (Cluster::start(), tempfile::tempdir().unwrap());
+    let (lost, backup) = (cluster.node(cluster.follower()).clone(), home.path().join("backup"));
+    save(&cluster, &backup);
+    cluster.wait_ready();
+    cluster.kill(lost.id);
+    let restore = |dir: &str, [http, rpc]: [&str; 2], more: &[&str]| {
+        let (dir, id) = (home.path().join(dir), lost.id.to_string());
+        let own = ["--data-dir", text(&dir), "--id", &id, "--http", http, "--rpc", rpc];
+        let (code, _, said) =
+            run(&[&["restore", text(&backup), "--old-cluster-stopped"][..], &own, more].concat());
+        assert_eq!(dir.exists(), code == 0, "{said}");
+        (code, said)
+    };
+    let (code, said) = restore("data", [&lost.http, &lost.rpc], &[]);
+    let advice = format!("tenure cluster replace {}", lost.id);
+    assert!(code == 2 && said.contains(&advice) && said.contains(OVERRIDE), "{code} {said}");
+    assert_eq!(restore("data", [&lost.http, &lost.rpc], &[OVERRIDE]).0, 0);
+
+    // A drill has other addresses, and production keeps running.
+    let free = Ports::draw();
+    assert_eq!(restore("drill", [&free.http(1), &free.rpc(1)], &[]).0, 0);
+}
+
+#[test]
+fn a_voter_that_demands_a_client_certificate_is_running_and_another_tls_failure_is_not() {
+    let (mut cluster, home) = (Cluster::start(), tempfile::tempdir().unwrap());
+    drop(cluster.differing_states());
+    (1..=3).for_each(|id| cluster.kill(id));
+    let (voter, survivor) = (cluster.node(1), cluster.node(3));
+
+    let secured = home.path().join("secured");
+    let node = format!("1={},{}", voter.http, voter.rpc);
+    assert!(output(&["init", "--out", text(&secured), "--node", &node]).status.success());
+    let mut server = tenure(&["server", "--config", text(&secured.join("node-1/tenure.toml"))]);
+    let server = Process::start(server.env("TENURE_HTTP_CLIENT_CA", secured.join("ca.crt")));
+    eventually("the probe finds the voter", READY_WITHIN, || {
+        TcpStream::connect(&voter.http).ok()?;
+        let (_, said) = recover(survivor, "1,2", &[]);
+        (said.contains("demands a client certificate") && said.contains(OVERRIDE)).then_some(())
+    });
+    drop(server);
+
+    let other = TcpListener::bind(&voter.http).unwrap();
+    std::thread::spawn(move || {
+        const HANDSHAKE_FAILURE: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
+        for mut socket in other.incoming().flatten() {
+            drop(socket.read(&mut [0; 4096]).and_then(|_| socket.write_all(&HANDSHAKE_FAILURE)));
+        }
+    });
+    let (code, said) = recover(survivor, "1,2", &["--yes"]);
+    assert_eq!(code, 0, "{said}");
+}
+
+#[test]
+#[ignore = "needs root: scripts/test runs it"]
+fn roots_refused_restore_changes_the_owner_of_nothing() {
+    const USER: u32 = 65534;
+    let (cluster, home) = (Cluster::of(1), tempfile::tempdir().unwrap());
+    let (backup, dir) = (home.path().join("backup"), home.path().join("service"));
+    save(&cluster, &backup);
+    let restore = |more: &[&str]| {
+        run(&[&["restore", text(&backup)][..], &restore_flags(cluster.node(1), &dir), more]
+            .concat())
+    };
+    let owner = |name: &str| dir.join(name).metadata().unwrap().uid();
+    fs::create_dir_all(dir.join("pki")).unwrap();
+    chown(&dir, Some(USER), Some(USER)).unwrap();
+    let files = ["LOCK", "ca.key", "pki/node.key"];
+    files.iter().for_each(|name| fs::write(dir.join(name), "").unwrap());
+    let (code, _, said) = restore(&[]);
+    assert!(code == 1 && said.contains("is not empty"), "{code} {said}");
+    assert_eq!((files.map(owner), owner("pki")), ([0; 3], 0));
+
+    // Only the lock file of an interrupted restore is left.
+    fs::remove_file(dir.join("ca.key")).and_then(|()| fs::remove_dir_all(dir.join("pki"))).unwrap();
+    assert_eq!((restore(&["--cluster-id=other"]).0, owner("LOCK")), (1, 0));
+    assert_eq!((restore(&[]).0, owner("LOCK"), owner("log")), (0, USER, USER));
+}
+
+/// Runs `cluster replace` for a node that is down, and starts that node with an empty disk.
+fn replace(cluster: &mut Cluster, id: u64) {
+    fs::remove_dir_all(&cluster.node(id).data_dir).unwrap();
+    let asked = cluster.node(id % 3 + 1).http.clone();
+    let mut command = tenure(&["cluster", "replace", &id.to_string(), "--endpoints", &asked]);
+    let mut replacing = Process::start(&mut command);
+    eventually("a new id is set aside", READY_WITHIN, || {
+        assert_eq!(replacing.0.try_wait().unwrap(), None, "the command has ended");
+        (members(&asked)?.len() == 4).then_some(())
+    });
+    cluster.restart(id);
+    assert_eq!(replacing.ends_within(READY_WITHIN).code(), Some(0));
+}
+
+fn members(address: &str) -> Option<Vec<Value>> {
+    http::get(address, "/v1/cluster").ok()?.body()["members"].as_array().cloned()
+}
+
+#[test]
+fn replace_waits_until_a_node_that_was_just_killed_counts_as_silent() {
+    let mut cluster = Cluster::start();
+    let lost = cluster.follower();
+    cluster.kill(lost);
+    replace(&mut cluster, lost);
+}
+
+#[test]
+fn a_node_that_has_replaced_another_starts_with_its_settings_after_a_recovery() {
+    let mut cluster = Cluster::start();
+    let (leader, lost) = (cluster.node(cluster.leader()).clone(), cluster.follower());
+    assert_eq!(complete(&leader.http, "paid", token(&acquire(&leader.http, "paid"))).status, 200);
+    cluster.kill(lost);
+    eventually("the leader misses it", READY_WITHIN, || {
+        let is_silent = |it: &Value| it["id"] == lost && it["silent_ms"].as_u64() > Some(3000);
+        members(&leader.http)?.iter().any(is_silent).then_some(())
+    });
+    replace(&mut cluster, lost);
+    let survivor = cluster.node(lost).clone();
+    eventually("it knows of the removal", READY_WITHIN, || {
+        (members(&survivor.http)?.len() == 3).then_some(())
+    });
+    (1..=3).for_each(|id| cluster.kill(id));
+    let others = format!("{},{}", leader.id, 6 - leader.id - lost);
+    let (code, said) = recover(&survivor, &others, &["--yes"]);
+    assert_eq!(code, 0, "{said}");
+    cluster.restart(lost);
+    eventually("it serves", READY_WITHIN, || {
+        assert!(!cluster.log(lost).contains("belongs to node"), "{}", cluster.log(lost));
+        http::get(&survivor.http, "/readyz").ok().filter(|it| it.status == 200)
+    });
+    assert_eq!(acquire(&survivor.http, "paid").body()["outcome"], "replay");
+}
+
+#[test]
+fn status_and_health_show_the_hold_while_it_lasts() {
+    let mut cluster = Cluster::start();
+    drop(cluster.differing_states());
+    (1..=3).for_each(|id| cluster.kill(id));
+    let node = cluster.node(1).clone();
+    assert_eq!(recover(&node, "2,3", &["--yes", "--hold=8s"]).0, 0);
+    cluster.restart(1);
+    let shows_hold = |command: &str| {
+        let ended = output(&["cluster", command, "--endpoints", &node.http]);
+        let printed = String::from_utf8_lossy(&ended.stdout).into_owned();
+        ended.status.success().then(|| printed.contains("grants no lease for another"))
+    };
+    for command in ["status", "health"] {
+        eventually(command, READY_WITHIN, || shows_hold(command).filter(|shows| *shows));
+    }
+    eventually("the hold ends", READY_WITHIN, || shows_hold("health").filter(|shows| !shows));
+    assert_eq!(acquire(&node.http, "new").status, 200);
+}
