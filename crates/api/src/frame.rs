@@ -40,7 +40,8 @@ pub const IN_FLIGHT: usize = 4096;
 pub enum ClientFrame {
     /// A request.
     Request(Request),
-    /// The client no longer needs the answer to request `id`. A waiting acquire leaves its queue.
+    /// The client no longer needs the answer to request `id`. An acquire that is not in the log yet is
+    /// dropped.
     Cancel {
         /// The request's id.
         id: u64,

@@ -27,6 +27,8 @@ pub(crate) mod stale;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver as _;
 use tenure_api::extension::Detail;
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::{Cause, NodeAddress, Refusal};
@@ -44,7 +46,7 @@ use crate::leader::waiters::Waiters;
 use crate::local_replay::bound::Bound;
 use crate::membership::changes::Members;
 use crate::raft::roles::Roles;
-use crate::request::budget::{Budget, Reservations};
+use crate::request::budget::{Budget, Reservations, overloaded};
 use crate::request::origin::Origin;
 use crate::request::usage::Usage;
 use crate::router::audit::Audit;
@@ -140,6 +142,21 @@ impl Router {
             Some(leader) => self.forwarder.obstacle(leader, self.request_timeout),
             None => None,
         }
+    }
+
+    /// A timeout is overload while this node leads and a majority acknowledges its heartbeats. With
+    /// `no_leader`, clients would resend at once, and look for another leader.
+    pub(crate) fn explain(&self, refusal: Refusal, arrived: Instant) -> Refusal {
+        if refusal != Refusal::NoLeader || !self.roles.borrow().serves {
+            return refusal;
+        }
+        let Members { raft, dialler, election_timeout, .. } = &self.members;
+        let recent = arrived.elapsed().max(dialler.heartbeat_within).min(*election_timeout);
+        let acknowledged = raft.metrics().borrow_watched().last_quorum_acked;
+        if acknowledged.is_some_and(|sent| sent.elapsed() < recent) {
+            return overloaded("the leader has a majority, but its log has not kept up");
+        }
+        refusal
     }
 
     /// Whether this node leads but no majority answers it. Until one does, it decides nothing.

@@ -232,6 +232,8 @@ pub(crate) struct State {
 struct InFlight {
     /// Where the frame starts in the stream of all sent bytes.
     starts_at: u64,
+    /// The length of the frame, if [`Envelope::is_droppable`].
+    droppable_bytes: Option<usize>,
     answer: oneshot::Sender<Result<Detailed, ConnectionError>>,
     /// Gets the node's offer, if the call wants one.
     offered: Offered,
@@ -256,11 +258,13 @@ pub struct Envelope {
     pub extension: Option<Extension>,
     /// Gets the [`Offer`] for the request, if the node makes one.
     pub offered: Option<oneshot::Sender<Position>>,
+    /// Whether the request is not sent at all if its call ends while it waits in the connection's buffer.
+    pub is_droppable: bool,
 }
 
 impl From<Sender> for Envelope {
     fn from(sender: Sender) -> Self {
-        Self { sender, trace: None, extension: None, offered: None }
+        Self { sender, trace: None, extension: None, offered: None, is_droppable: false }
     }
 }
 
@@ -319,6 +323,11 @@ impl Calls {
         let Some(call) = state.in_flight.remove(&id).filter(|_| state.broken.is_none()) else {
             return;
         };
+        if let Some(bytes) = call.droppable_bytes.filter(|_| call.starts_at >= state.taken) {
+            let (was_congested, writing) = (state.is_congested(), state.writing);
+            state.remove_unsent(call.starts_at, bytes);
+            return self.set_writing(state, writing, was_congested);
+        }
         if let Some(places) = places.filter(|_| call.starts_at >= state.written) {
             state.given_up.push((call.starts_at, places.num_permits()));
             places.forget();
@@ -401,14 +410,15 @@ impl State {
         if let Some(broken) = &self.broken {
             return Err(ConnectionError::NotSent(NotSent::Broken(broken.clone())));
         }
-        let Envelope { sender, trace, extension, offered } = envelope;
+        let Envelope { sender, trace, extension, offered, is_droppable } = envelope;
         self.last_id = self.last_id.wrapping_add(1);
         let id = self.last_id;
         if let Some(parent) = trace {
             // A trace is never too large for a frame.
             let _ = wire::push(&mut self.unsent, &ClientFrame::Trace { id, parent });
         }
-        let starts_at = self.taken.saturating_add(self.unsent.len() as u64);
+        let offset = self.unsent.len();
+        let starts_at = self.taken.saturating_add(offset as u64);
         let forwarded = !matches!(sender, Sender::Own);
         let request = Request { id, budget_ms, forwarded, ask };
         let frame = match sender {
@@ -418,8 +428,18 @@ impl State {
         wire::push_extended(&mut self.unsent, &frame, extension.as_ref())
             .map_err(|_| ConnectionError::NotSent(NotSent::TooLarge))?;
         let (answer, receiver) = oneshot::channel();
-        self.in_flight.insert(id, InFlight { starts_at, answer, offered });
+        let droppable_bytes = is_droppable.then(|| self.unsent.len() - offset);
+        self.in_flight.insert(id, InFlight { starts_at, droppable_bytes, answer, offered });
         Ok((id, receiver))
+    }
+
+    /// Removes a frame that the writer has not taken yet.
+    fn remove_unsent(&mut self, starts_at: u64, bytes: usize) {
+        let Ok(offset) = usize::try_from(starts_at - self.taken) else { return };
+        self.unsent.drain(offset..offset + bytes);
+        let calls = self.in_flight.values_mut().map(|call| &mut call.starts_at);
+        let starts = calls.chain(self.given_up.iter_mut().map(|(start, _)| start));
+        starts.filter(|start| **start > starts_at).for_each(|start| *start -= bytes as u64);
     }
 
     /// When a part of the call's request or answer last moved. For a large request, requests that

@@ -177,7 +177,7 @@ impl Connection {
         budget: impl Into<Budget>,
         offered: Option<oneshot::Sender<Position>>,
     ) -> Result<ServerFrame, ConnectionError> {
-        let envelope = Envelope { sender, trace, extension: None, offered };
+        let envelope = Envelope { trace, offered, ..sender.into() };
         self.call_with(envelope, ask, budget).await.map(|(frame, _)| frame)
     }
 

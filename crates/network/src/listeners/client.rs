@@ -34,7 +34,7 @@ use crate::observe::names::command_name;
 use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::{MemoryReservation, Priority, Reservations, overloaded};
 use crate::request::offeree::{MaybeOfferee, Offeree, may_be_offered};
-use crate::request::operation::{Completes, Operation, is_complete};
+use crate::request::operation::{Completes, Operation, is_complete, only_acquires};
 use crate::request::origin::{Authority, Origin, Reach};
 use crate::request::undecided::{Outcome, Undecided};
 use crate::request::weight;
@@ -157,7 +157,9 @@ async fn read_requests(
                 continue;
             }
             Received::Frame(ClientFrame::Cancel { id }, _) => {
-                waiting.abort(&id);
+                if !waiting.abort(&id) {
+                    client.pending.cancel_acquire(id);
+                }
                 continue;
             }
             Received::Frame(ClientFrame::Trace { id, parent }, _) => {
@@ -195,10 +197,11 @@ async fn read_requests(
             continue;
         };
         let client = Arc::clone(&client);
-        // A follower cancels a batch whose caller has hung up. With offers, it also cancels each batch
+        // A follower cancels a request whose caller has hung up. With offers, it also cancels each one
         // that it has answered early, whose completes must not be proposed again.
-        let may_shrink =
-            Completes::of(&admitted.ask) == Completes::Some && admitted.offeree.is_none();
+        let may_shrink = admitted.offeree.is_none()
+            && (Completes::of(&admitted.ask) == Completes::Some
+                || only_acquires(&admitted.ask, admitted.extension.as_ref()));
         let answered = client.router.run(admitted);
         let task = answered.map(move |answered| client.push_answered(id, answered, permit));
         if may_wait || may_shrink {
@@ -481,6 +484,7 @@ impl Client {
             stopwatch,
             operation,
             is_complete: is_complete(&command),
+            is_acquire: command.acquire().is_some(),
             resources,
         });
         let credential = authority.credential();
@@ -499,8 +503,9 @@ impl Client {
     async fn answer_overdue(self: &Arc<Self>) -> ! {
         loop {
             for (waiting, why) in self.pending.overdue().await {
-                let why = self.router.members.proposer.explain(why, waiting.stopwatch.arrived);
-                self.finish(waiting, Err(why.refusal()));
+                let arrived = waiting.stopwatch.arrived;
+                let why = self.router.members.proposer.explain(why, arrived);
+                self.finish(waiting, Err(self.router.explain(why.refusal(), arrived)));
             }
         }
     }

@@ -33,6 +33,7 @@ pub(crate) struct PendingRequest {
     /// The request's name in the metrics.
     pub(crate) operation: &'static str,
     pub(crate) is_complete: bool,
+    pub(crate) is_acquire: bool,
     /// Released when its answer is written.
     pub(crate) resources: Resources,
 }
@@ -126,6 +127,22 @@ impl Pending {
         table.waiting.remove(&number).map(|(waiting, _)| *waiting)
     }
 
+    /// Removes the acquire that its client has given this id, unless it is in a log entry already.
+    pub(crate) fn cancel_acquire(&self, id: u64) {
+        let mut table = self.table.lock();
+        let found = table.waiting.iter().find(|(_, (it, _))| it.id == id && it.is_acquire);
+        let Some((&number, (_, handler))) = found else { return };
+        match handler {
+            Handler::Leader(state) => {
+                if state.give_up(Undecided::NotProposed) == Undecided::Unknown {
+                    return;
+                }
+            }
+            Handler::Task(task) => task.iter().for_each(AbortHandle::abort),
+        }
+        table.waiting.remove(&number);
+    }
+
     /// Waits for requests whose deadline has passed, removes them, and returns them.
     pub(crate) async fn overdue(&self) -> Vec<(PendingRequest, Undecided)> {
         loop {
@@ -207,6 +224,7 @@ mod tests {
             stopwatch: Stopwatch::since(Instant::now()),
             operation: "acquire",
             is_complete: false,
+            is_acquire: true,
             resources: Resources { permit, reservations: Reservations::default() },
         }
     }

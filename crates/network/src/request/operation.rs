@@ -157,6 +157,14 @@ pub(crate) fn is_complete(command: &Command) -> bool {
         || matches!(command, Command::All(all) if matches!(all.first, Transition::Complete(_)))
 }
 
+/// Whether a request does nothing but acquire. Without its caller, it would only block records.
+pub(crate) fn only_acquires(ask: &Ask, extension: Option<&Extension>) -> bool {
+    let commands = commands(ask);
+    !commands.is_empty()
+        && commands.iter().all(|command| command.acquire().is_some())
+        && !matches!(Operation::of(ask, extension), Operation::Withdraw { .. })
+}
+
 /// How many commands of a request are completes. Only those count after their caller has hung up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Completes {

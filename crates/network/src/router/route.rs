@@ -62,14 +62,20 @@ impl Router {
 
     /// Answers on this node if it leads, and else by the leader.
     pub(super) async fn ask_leader(&self, admitted: &Admitted) -> Result<Reply, Refusal> {
+        let explain = |refusal| match admitted.ask {
+            Ask::Command { .. } | Ask::Batch(_) | Ask::Get { .. } => {
+                self.explain(refusal, admitted.stopwatch.arrived)
+            }
+            _ => refusal,
+        };
         if self.serves() {
             match self.decide(admitted).await {
                 Ok(reply) => return Ok(reply),
                 Err(Undecided::NotProposed) => {}
-                Err(undecided) => return Err(undecided.refusal()),
+                Err(undecided) => return Err(explain(undecided.refusal())),
             }
         }
-        Box::pin(self.retry_at_leader(admitted)).await
+        Box::pin(self.retry_at_leader(admitted)).await.map_err(explain)
     }
 
     /// Sends the request to the current leader, and retries until the deadline.

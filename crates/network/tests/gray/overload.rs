@@ -209,3 +209,19 @@ async fn a_timeout_in_the_queue_is_overload_if_other_entries_have_committed() {
 async fn a_timeout_in_the_queue_of_an_isolated_leader_is_no_leader() {
     assert_eq!(time_out_in_the_queue(true).await, ["NoLeader"; 2]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_log_is_overload_while_a_majority_acknowledges_heartbeats() {
+    for node in [1, 2] {
+        let cluster = with_syncs(4000).await;
+        let caller = cluster.caller(node).await;
+        let single = async || lease(&caller, "test", 30_000).await.map(drop);
+        let (batches, singles) = tokio::join!(
+            open_loop(60, ms(50), async || batch(&caller).await),
+            open_loop(60, ms(50), single)
+        );
+        let refusals = Vec::from_iter(batches.into_iter().chain(singles).filter_map(Result::err));
+        let count = |code: &str| refusals.iter().filter(|it| it.starts_with(code)).count();
+        assert!(count("Overloaded") > 0 && count("NoLeader") == 0, "node {node}: {refusals:?}");
+    }
+}

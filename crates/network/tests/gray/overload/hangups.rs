@@ -1,14 +1,16 @@
-//! A complete that has arrived counts, although its caller has hung up.
+//! A complete that has arrived counts, although its caller has hung up. A queued acquire does not.
 
 use futures_util::future::join_all;
 use tenure_api::frame::{Ask, ClientFrame, Consistency, Reply, Request};
 use tenure_api::{View, ViewState};
-use tenure_state_machine::{Command, Extend, Name};
+use tenure_network::Config;
+use tenure_state_machine::{Answer, Command, Extend, Name};
 use tenure_transport::wire;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{complete, fill_window, heartbeats, lease, with_syncs};
-use crate::cluster::{Cluster, acquire, ms};
+use crate::cluster::{Caller, Cluster, acquire, ms};
+use crate::links::Link;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Shape {
@@ -143,4 +145,88 @@ async fn a_leader_that_shuts_down_passes_its_queued_completes_on() {
         let state = get(&cluster, &held.name).await.unwrap().state;
         assert!(matches!(state, ViewState::Complete { .. }), "{case:?}");
     }
+}
+
+/// Callers of node 2 leave after 20 ms: by a cancellation alone and in a batch, and by closing an HTTP
+/// connection. Returns the records that they have asked for.
+async fn acquire_and_leave(cluster: &Cluster, caller: &Caller) -> [Name; 3] {
+    let [single, batched, posted] = [(); 3].map(|()| acquire("test", 30_000));
+    let names = [&single, &batched, &posted].map(|it| it.name.clone());
+    let body = format!(r#"{{"scope":"test","key":"{}"}}"#, posted.name.key());
+    let length = body.len();
+    let request = format!(
+        "POST /v1/acquire HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n{body}"
+    );
+    let (single, batched, ()) = tokio::join!(
+        timeout(ms(20), caller.command(Command::Acquire(single))),
+        timeout(ms(20), caller.ask(Ask::Batch(vec![Command::Acquire(batched)]))),
+        cluster.send_and_hang_up("http", 2, request.as_bytes(), ms(20)),
+    );
+    assert!(single.is_err() && batched.is_err(), "{single:?} {batched:?}");
+    names
+}
+
+async fn assert_no_lease(cluster: &Cluster, names: [Name; 3]) {
+    sleep(cluster.config.request_timeout * 2).await;
+    let leases = join_all(names.iter().map(async |name| get(cluster, name).await.is_some())).await;
+    assert_eq!(leases, [false; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_drops_a_cancelled_acquire_that_waits_for_a_connection_but_no_complete() {
+    let cluster = Cluster::with(Config::default()).await;
+    let held = lease(&cluster.caller(1).await, "test", 60_000).await.unwrap();
+    let caller = cluster.caller(2).await;
+    cluster.set_cut(1, 2, true);
+    let completed = timeout(ms(20), caller.command(complete(held.clone(), Vec::new())));
+    let (names, completed) = tokio::join!(acquire_and_leave(&cluster, &caller), completed);
+    completed.unwrap_err();
+    // The cancellations reach the follower first.
+    sleep(ms(10)).await;
+    cluster.set_cut(1, 2, false);
+    assert_no_lease(&cluster, names).await;
+    let state = get(&cluster, &held.name).await.unwrap().state;
+    assert!(matches!(state, ViewState::Complete { .. }), "{state:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_drops_a_cancelled_acquire_that_waits_for_its_link() {
+    let cluster = Cluster::with(Config::default()).await;
+    let caller = cluster.caller(2).await;
+    let held = lease(&caller, "test", 60_000).await.unwrap();
+    cluster.set_link(2, Link { bytes_per_second: Some(100_000), ..Link::default() });
+    // Small results fill the socket, and a part of the connection's buffer.
+    let result = complete(held, vec![7; 1500]);
+    let results = join_all((0..60).map(|_| caller.command(result.clone())));
+    let behind = async {
+        sleep(ms(10)).await;
+        acquire_and_leave(&cluster, &caller).await
+    };
+    let (results, names) = tokio::join!(results, behind);
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    assert_no_lease(&cluster, names).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_drops_a_queued_acquire_whose_caller_has_left_a_follower() {
+    let cluster = with_syncs(300).await;
+    let caller = cluster.caller(2).await;
+    let behind = async {
+        sleep(ms(50)).await;
+        acquire_and_leave(&cluster, &caller).await
+    };
+    let ((), names) = tokio::join!(fill_window(&cluster), behind);
+    assert_no_lease(&cluster, names).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancellation_does_not_end_a_lease_that_a_retry_resumes() {
+    let cluster = with_syncs(300).await;
+    let (caller, new) = (cluster.caller(2).await, acquire("test", 30_000));
+    let first = timeout(ms(100), caller.command(Command::Acquire(new.clone())));
+    first.await.unwrap_err();
+    let answer = caller.command(Command::Acquire(new.clone())).await.unwrap();
+    let Answer::Acquired { token, .. } = answer else { panic!("{answer:?}") };
+    sleep(cluster.config.request_timeout * 2).await;
+    assert_eq!(get(&cluster, &new.name).await.map(|view| view.token), Some(token));
 }
