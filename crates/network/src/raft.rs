@@ -7,6 +7,8 @@ pub(crate) mod envelope;
 mod guards;
 pub(crate) mod identity;
 pub mod messages;
+mod names;
+pub(crate) mod net;
 pub(crate) mod quiet;
 pub(crate) mod receive;
 pub(crate) mod roles;

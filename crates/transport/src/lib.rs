@@ -48,5 +48,5 @@ pub use connection::{Budget, Connection};
 pub use dial::{DialError, DialTimeouts};
 pub use error::{ConnectionError, NotSent};
 pub use memory::Memory;
-pub use net::{Accepting, Dialler, Dialling, Listener, ReadHalf, Socket, WriteHalf};
+pub use net::{Accepting, Dialler, Dialling, Listener, ReadHalf, Resolving, Socket, WriteHalf};
 pub use tcp::Tcp;

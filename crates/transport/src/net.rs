@@ -11,6 +11,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The future of a new connection.
 pub type Dialling<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
+/// The future of the IP addresses of a name.
+pub type Resolving = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 /// The future of the next incoming connection and the address it comes from.
 pub type Accepting<'a> =
     Pin<Box<dyn Future<Output = io::Result<(Socket, SocketAddr)>> + Send + 'a>>;
@@ -19,6 +21,12 @@ pub type Accepting<'a> =
 pub trait Dialler: fmt::Debug + Send + Sync {
     /// Connects to `address` (host:port).
     fn dial<'a>(&'a self, address: &'a str) -> Dialling<'a>;
+
+    /// Looks up the host of `address`, for a caller that then dials one of its IP addresses. None if
+    /// `address` must be dialled as it is, which is the default.
+    fn resolve_host(&self, _address: &str) -> Option<Resolving> {
+        None
+    }
 }
 
 /// Accepts connections.
@@ -40,7 +48,18 @@ pub struct Socket {
 pub struct ReadHalf(Box<dyn AsyncRead + Send + Sync + Unpin>);
 
 /// The writing half of a connection.
-pub struct WriteHalf(Box<dyn AsyncWrite + Send + Sync + Unpin>);
+pub struct WriteHalf(Box<dyn AsyncWrite + Send + Sync + Unpin>, usize);
+
+/// The maximum segment size on Ethernet, for connections that do not know their own.
+const DEFAULT_SEGMENT: usize = 1460;
+
+impl WriteHalf {
+    /// The payload of a full packet in bytes: TCP's maximum segment size when the connection began.
+    #[must_use]
+    pub fn segment_bytes(&self) -> usize {
+        self.1
+    }
+}
 
 impl Socket {
     /// Makes a connection from its two halves.
@@ -48,7 +67,12 @@ impl Socket {
         read: impl AsyncRead + Send + Sync + Unpin + 'static,
         write: impl AsyncWrite + Send + Sync + Unpin + 'static,
     ) -> Self {
-        Self { read: ReadHalf(Box::new(read)), write: WriteHalf(Box::new(write)) }
+        Self { read: ReadHalf(Box::new(read)), write: WriteHalf(Box::new(write), DEFAULT_SEGMENT) }
+    }
+
+    pub(crate) fn with_segment(mut self, bytes: usize) -> Self {
+        self.write.1 = bytes;
+        self
     }
 }
 

@@ -7,6 +7,7 @@
 
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::net::{Accepting, Dialler, Dialling, Listener, Socket};
+use crate::net::{Accepting, Dialler, Dialling, Listener, Resolving, Socket};
 
 /// How long a connection may be idle before the first keepalive probe.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -55,6 +56,11 @@ impl Dialler for Tcp {
             tune(&socket)?;
             Ok(socket.into())
         })
+    }
+
+    fn resolve_host(&self, address: &str) -> Option<Resolving> {
+        let name = address.parse::<SocketAddr>().is_err().then(|| address.to_owned())?;
+        Some(Box::pin(async move { Ok(lookup_host(name).await?.collect()) }))
     }
 }
 
@@ -97,8 +103,16 @@ impl Listener for TcpListener {
 
 impl From<TcpStream> for Socket {
     fn from(socket: TcpStream) -> Self {
+        #[cfg(unix)]
+        let segment = SockRef::from(&socket).tcp_mss().ok().filter(|bytes| *bytes > 0);
+        #[cfg(not(unix))]
+        let segment: Option<u32> = None;
         let (read, write) = socket.into_split();
-        Self::new(read, write)
+        let socket = Self::new(read, write);
+        match segment {
+            Some(bytes) => socket.with_segment(bytes as usize),
+            None => socket,
+        }
     }
 }
 

@@ -387,10 +387,11 @@ async fn accept<T>(
     if first != HANDSHAKE {
         return Err(NotAccepted::PlainText(Socket { read, write }));
     }
+    let segment = write.segment_bytes();
     let socket = join(Cursor::new([first]).chain(read), write);
     let stream = TlsAcceptor::from(Arc::clone(config)).accept(socket).await?;
     let seen = look(stream.get_ref().1);
-    Ok((encrypted(stream), seen))
+    Ok((encrypted(stream).with_segment(segment), seen))
 }
 
 /// Makes the handshake of a client. `name` is what the node's certificate must have.
@@ -399,8 +400,9 @@ async fn connect(
     name: ServerName<'static>,
     socket: Socket,
 ) -> io::Result<Socket> {
+    let segment = socket.write.segment_bytes();
     let connected = TlsConnector::from(config).connect(name, socket).await;
-    connected.map(encrypted).map_err(explain)
+    Ok(encrypted(connected.map_err(explain)?).with_segment(segment))
 }
 
 fn encrypted(stream: impl AsyncRead + AsyncWrite + Send + Sync + 'static) -> Socket {

@@ -24,7 +24,6 @@ use tenure_state_machine::{
     Answer, ClusterVersion, Command, Erase, EraseMany, Name, Record, State, time, visible,
 };
 use tenure_storage::Page;
-use tenure_transport::{Connection, DialTimeouts};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::leader::gate::Gate;
@@ -300,13 +299,8 @@ async fn pending(members: &Members, scope: &str, index: u64, deadline: Instant) 
 async fn wait_until_applied(members: &Members, member: &Member, scope: &str, index: u64) -> bool {
     let dialler = &members.dialler;
     let hello = Hello::new(Some(dialler.identity.cluster_id.clone()), Role::Client);
-    let timeouts = DialTimeouts { connect: dialler.timeout, hello: dialler.timeout };
-    let dialled = Connection::dial(&*dialler.net, &member.rpc, hello, timeouts).await;
+    let dialled = dialler.net.connect(&member.rpc, Some(member.id), &hello, dialler.timeout).await;
     let Ok(connection) = dialled else { return false };
-    // Another node may have its address by now.
-    if connection.node_id() != member.id {
-        return false;
-    }
     // No record has this name. Any answer of the member's own state says how far it has come.
     let Ok(name) = Name::new(scope, &uuid::Uuid::now_v7().to_string()) else { return false };
     loop {

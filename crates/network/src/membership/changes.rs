@@ -191,7 +191,7 @@ impl Members {
         let PeerDialler { identity, net, timeout, .. } = &self.dialler;
         let cluster_id = Some(identity.cluster_id.clone());
         let mine = self.state.founding().map(|founding| founding.incarnation);
-        let found = match enter::connect(&**net, rpc, cluster_id, *timeout).await {
+        let found = match enter::connect(net, rpc, cluster_id, *timeout).await {
             Ok(connection) if connection.node_id() != *id => {
                 format!("node {} answers at {rpc}", connection.node_id())
             }
@@ -528,6 +528,9 @@ impl Members {
             let (_, member) = membership.nodes().find(|(member, _)| **member == id)?;
             Some(self.dialler.identity.addresses.of(id, member))
         });
+        // Raft publishes its metrics after the state has applied an entry.
+        let applied = self.state.applied();
+        let committed_index = index(metrics.local_committed).max(applied.index);
         ClusterStatus {
             cluster_id: self.dialler.identity.cluster_id.clone(),
             incarnation: self.state.founding().map(|found| found.incarnation.to_string()),
@@ -541,11 +544,11 @@ impl Members {
             leader,
             term: metrics.current_term,
             members,
-            last_index: metrics.last_log_index.unwrap_or(0),
-            committed_index: index(metrics.local_committed),
-            applied_index: self.state.applied().index,
+            last_index: metrics.last_log_index.unwrap_or(0).max(committed_index),
+            committed_index,
+            applied_index: applied.index,
             snapshot_index: self.state.current_snapshot().map(|snapshot| snapshot.index()),
-            clock_ms: self.state.applied().clock_ms,
+            clock_ms: applied.clock_ms,
             cluster_version: self.state.version(),
             version: self.dialler.identity.build.clone(),
         }

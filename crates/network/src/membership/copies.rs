@@ -11,7 +11,6 @@ use tenure_transport::Connection;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::StartError;
-use crate::membership::enter;
 use crate::participation::{Decision, Facts};
 use crate::raft::send::PeerDialler;
 
@@ -111,7 +110,7 @@ pub(crate) async fn reach(
 ) -> Option<Connection> {
     let PeerDialler { identity, net, .. } = dialler;
     let mine = identity.founding()?.incarnation;
-    let connected = enter::connect(&**net, rpc, Some(identity.cluster_id.clone()), limit);
-    let found = timeout(limit, connected).await.ok()?.ok()?;
-    (found.node_id() == id && found.incarnation() == Some(mine)).then_some(found)
+    let hello = Hello::new(Some(identity.cluster_id.clone()), Role::Client);
+    let found = timeout(limit, net.connect(rpc, Some(id), &hello, limit)).await.ok()?.ok()?;
+    (found.incarnation() == Some(mine)).then_some(found)
 }

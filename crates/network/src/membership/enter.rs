@@ -10,11 +10,12 @@ use futures_util::stream::FuturesUnordered;
 use tenure_api::frame::{Ask, Change, Reply};
 use tenure_api::handshake::{Hello, Role};
 use tenure_api::{NodeAddress, Refusal};
-use tenure_transport::{Connection, DialTimeouts, Dialler};
+use tenure_transport::Connection;
 use tokio::time::{sleep, timeout};
 
 use crate::error::StartError;
 use crate::raft::messages::{PeerAnswer, PeerMessage};
+use crate::raft::net::MemberNet;
 use crate::raft::send::PeerDialler;
 
 /// Pause between two tries to reach another node.
@@ -119,21 +120,19 @@ pub(crate) async fn ask(
     limit: Duration,
 ) -> io::Result<Result<Reply, Refusal>> {
     let cluster_id = Some(dialler.identity.cluster_id.clone());
-    let connection = connect(&*dialler.net, member, cluster_id, dialler.timeout).await?;
+    let connection = connect(&dialler.net, member, cluster_id, dialler.timeout).await?;
     dialler.identity.check_version(connection.version())?;
     dialler.identity.check_called_build(connection.node_id(), connection.build())?;
     let answer = connection.call(Ask::Change(change), limit, false).await;
     Ok(answer.map_err(io::Error::other)?.reply)
 }
 
-/// Connects to a member as a client does.
+/// Connects to any member at this address, as a client does.
 pub(crate) async fn connect(
-    net: &dyn Dialler,
+    net: &MemberNet,
     member: &str,
     cluster_id: Option<String>,
     limit: Duration,
 ) -> io::Result<Connection> {
-    let hello = Hello::new(cluster_id, Role::Client);
-    let timeouts = DialTimeouts { connect: limit, hello: limit };
-    Connection::dial(net, member, hello, timeouts).await.map_err(io::Error::other)
+    net.connect(member, None, &Hello::new(cluster_id, Role::Client), limit).await
 }

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::StartError;
 use crate::membership::enter;
+use crate::raft::net::MemberNet;
 use crate::security::Security;
 
 /// Time for the handshake with a member.
@@ -42,7 +43,7 @@ pub struct Newcomer {
     pub members: Vec<String>,
     /// The cluster's id, if it is known.
     pub cluster_id: Option<String>,
-    net: Arc<dyn Dialler>,
+    net: Arc<MemberNet>,
 }
 
 impl Newcomer {
@@ -54,7 +55,7 @@ impl Newcomer {
         cluster_id: Option<String>,
         (net, security): (Arc<dyn Dialler>, &Security),
     ) -> Self {
-        Self { address, members, cluster_id, net: security.dialler(net) }
+        Self { address, members, cluster_id, net: Arc::new(MemberNet::new(net, security.clone())) }
     }
 
     /// Adds the node to the cluster as a learner, and returns its id. Asks until a member answers.
@@ -113,7 +114,7 @@ impl Newcomer {
         let Member { http, rpc } = &self.address;
         let node = NodeAddress { id: NEXT_ID, http: http.clone(), rpc: rpc.clone() };
         let connection =
-            enter::connect(&*self.net, member, self.cluster_id.clone(), HANDSHAKE).await?;
+            enter::connect(&self.net, member, self.cluster_id.clone(), HANDSHAKE).await?;
         let answer = connection.call(Ask::Change(change(node)), ANSWER, false).await;
         let status = match answer.map_err(io::Error::other)?.reply {
             Ok(Reply::Changed(status)) => status,

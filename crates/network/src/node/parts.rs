@@ -39,6 +39,7 @@ use crate::observe::spans::Tracing;
 use crate::raft::addresses::Addresses;
 use crate::raft::elections::Elections;
 use crate::raft::identity::Identity;
+use crate::raft::net::MemberNet;
 use crate::raft::quiet::Quiet;
 use crate::raft::receive::PeerService;
 use crate::raft::roles::{Follow, HeardLeader, Roles};
@@ -98,7 +99,7 @@ impl Core {
         security: Security,
         net: Arc<dyn Dialler>,
     ) -> Result<Self, StartError> {
-        let net = security.dialler(net);
+        let net = Arc::new(MemberNet::new(net, security.clone()));
         let (address, addresses) = (config.address.clone(), Addresses::new(config.peers.clone()));
         let site =
             Site { region: config.region.clone(), profile: Some(config.profile.name().to_owned()) };

@@ -40,6 +40,7 @@ use crate::raft::elections::Elections;
 use crate::raft::envelope;
 use crate::raft::identity::Identity;
 use crate::raft::messages::{self, PeerAnswer, PeerFrame, PeerMessage};
+use crate::raft::net::{MemberNet, handshake_error, wrong_peer};
 use crate::raft::quiet::Quiet;
 use crate::raft::snapshot::send::Upload;
 use crate::raft::spares::Spares;
@@ -63,7 +64,7 @@ pub(crate) struct PeerDialler {
     pub(crate) identity: Arc<Identity>,
     pub(crate) time: Arc<LeaderTime>,
     pub(crate) waiters: Arc<Waiters>,
-    pub(crate) net: Arc<dyn Dialler>,
+    pub(crate) net: Arc<MemberNet>,
     /// Time to open a connection and exchange handshakes.
     pub(crate) timeout: Duration,
     /// Time for the next answer in a stream of appends, or for word that an append is still arriving.
@@ -82,32 +83,36 @@ impl PeerDialler {
     /// Connects to the node `called`, whose address in the log is `address`, and exchanges handshakes.
     pub(crate) async fn dial(&self, called: u64, address: &str) -> io::Result<PeerConnection> {
         let others = self.identity.addresses.others(called, address);
-        let dialled = async {
-            if others.is_empty() {
-                return self.shake_hands(called, address).await;
-            }
-            // The member may have moved, so all its addresses are dialled.
-            let at_logged = async {
-                let connection = self.shake_hands(called, address).await?;
-                self.identity.addresses.is_where_the_log_says(called);
-                Ok(connection)
-            };
-            let at_others = others.iter().map(|other| self.shake_hands(called, other).boxed());
-            let dialled = select_ok([at_logged.boxed()].into_iter().chain(at_others)).await;
-            dialled.map(|(connection, _)| connection)
+        if others.is_empty() {
+            return self.dial_at(called, address).await;
+        }
+        // The member may have moved, so all its addresses are dialled.
+        let at_logged = async {
+            let connection = self.dial_at(called, address).await?;
+            self.identity.addresses.is_where_the_log_says(called);
+            Ok(connection)
         };
-        let dialled = timeout(self.timeout, dialled).await;
-        dialled.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+        let at_others = others.iter().map(|other| self.dial_at(called, other).boxed());
+        let dialled = select_ok([at_logged.boxed()].into_iter().chain(at_others)).await;
+        dialled.map(|(connection, _)| connection)
     }
 
-    async fn shake_hands(&self, called: u64, address: &str) -> io::Result<PeerConnection> {
-        let mut connection = PeerConnection::new(self.net.dial(address).await?);
+    async fn dial_at(&self, called: u64, address: &str) -> io::Result<PeerConnection> {
+        self.net.dial(address, self.timeout, |net| self.shake_hands(net, called, address)).await
+    }
+
+    async fn shake_hands(
+        &self,
+        net: Arc<dyn Dialler>,
+        called: u64,
+        address: &str,
+    ) -> io::Result<PeerConnection> {
+        let mut connection = PeerConnection::new(net.dial(address).await?);
         connection.bytes = MAGIC.to_vec();
         handshake::push(&mut connection.bytes, &self.identity.hello(called));
         connection.flush().await?;
-        let welcome = connection.frames.handshake().await;
-        connection.protocol =
-            self.identity.check_welcome(called, welcome.map_err(io::Error::other)?)?;
+        let welcome = connection.frames.handshake().await.map_err(handshake_error)?;
+        connection.protocol = self.identity.check_welcome(called, welcome).map_err(wrong_peer)?;
         Ok(connection)
     }
 
@@ -544,6 +549,7 @@ mod tests {
     use crate::leader::schedule::Schedule;
     use crate::raft::addresses::Addresses;
     use crate::raft::sites::Site;
+    use crate::security::Security;
 
     /// A peer with an open stream, and the other end of it. It cannot be dialled again.
     fn peer() -> (Peer, DuplexStream) {
@@ -560,7 +566,7 @@ mod tests {
             )),
             waiters: Waiters::new(1, Schedule::new(Duration::ZERO), Arc::clone(&time)),
             time,
-            net: Arc::new(Tcp),
+            net: Arc::new(MemberNet::new(Arc::new(Tcp), Security::Open)),
             timeout: Duration::from_secs(1),
             answer_within: Duration::from_secs(5),
             heartbeat_within: Duration::from_secs(5),

@@ -16,14 +16,15 @@ use tenure_api::extension::{Detail, Extension, cause_of};
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::handshake::{self, Hello, Role};
 use tenure_api::{Cause, NodeAddress};
-use tenure_transport::{Connection, DialTimeouts, Dialler, Envelope, Sender};
+use tenure_transport::{Connection, Envelope, Sender};
 use tokio::time::{Instant, timeout_at};
 
 use self::line::{Line, Turn};
-use crate::raft::identity::{self, Identity};
+use crate::raft::identity::Identity;
+use crate::raft::net::MemberNet;
 use crate::request::admitted::Admitted;
 use crate::request::budget::overloaded;
-use crate::request::operation::commands;
+use crate::request::operation::{commands, only_acquires};
 use crate::request::origin::{Authority, Origin};
 use crate::request::undecided::Undecided;
 use crate::request::weight;
@@ -41,8 +42,9 @@ const STALLED: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     identity: Arc<Identity>,
-    timeouts: DialTimeouts,
-    net: Arc<dyn Dialler>,
+    /// For each step of a dial.
+    timeout: Duration,
+    net: Arc<MemberNet>,
     /// How this node asks for offers. None if it has no region.
     introduction: Option<handshake::Forwarder>,
     early: Early,
@@ -88,7 +90,7 @@ type Dial = tokio::sync::Mutex<Option<Instant>>;
 impl Forwarder {
     pub(crate) fn new(
         identity: Arc<Identity>,
-        net: Arc<dyn Dialler>,
+        net: Arc<MemberNet>,
         timeout: Duration,
         early: Early,
     ) -> Self {
@@ -99,7 +101,7 @@ impl Forwarder {
                 .map(|region| handshake::Forwarder { node_id: identity.node_id, region }),
             early,
             identity,
-            timeouts: DialTimeouts { connect: timeout, hello: timeout },
+            timeout,
             net,
             lanes: Default::default(),
             obstacle: Mutex::default(),
@@ -163,6 +165,7 @@ impl Forwarder {
         let (offered, expected) = gets_offers.then(|| self.early.expect(&ask)).flatten().unzip();
         let mut envelope = Envelope::from(sender);
         envelope.trace = origin.span.map(|span| span.own);
+        envelope.is_droppable = only_acquires(&ask, extension.as_ref());
         (envelope.extension, envelope.offered) = (extension, offered);
         let mut written = pin!(connection.call_with(envelope, ask, budget));
         let mut turn = Some(turn);
@@ -229,10 +232,9 @@ impl Forwarder {
         }
     }
 
-    /// Checks the node and its incarnation. A cluster that was begun anew at the leader's address has
+    /// Checks the node's incarnation. A cluster that was begun anew at the leader's address has
     /// none of the records, and would grant them again.
     fn check(&self, leader: &NodeAddress, connection: &Connection) -> io::Result<()> {
-        identity::check_called(leader.id, connection.node_id())?;
         let mine = self.identity.state.founding().map(|founding| founding.incarnation);
         if mine.is_none() || mine == connection.incarnation() {
             return Ok(());
@@ -258,10 +260,9 @@ impl Forwarder {
         }
         let hello = Hello::new(Some(self.identity.cluster_id.clone()), Role::Client);
         let hello = Hello { forwarder: self.introduction.clone(), ..hello };
-        let dialled = Connection::dial(&*self.net, &leader.rpc, hello, self.timeouts).await;
-        let dialled = dialled
-            .map_err(io::Error::other)
-            .and_then(|connection| self.check(leader, &connection).map(|()| connection));
+        let dialled = self.net.connect(&leader.rpc, Some(leader.id), &hello, self.timeout).await;
+        let dialled =
+            dialled.and_then(|connection| self.check(leader, &connection).map(|()| connection));
         match dialled {
             Ok(connection) => {
                 let link = Arc::new(Link { connection, line: Line::new() });
