@@ -27,7 +27,8 @@ pub const MAGIC: [u8; 8] = *b"tenure\r\n";
 /// Version 9 relays HTTP requests between nodes.
 /// Version 10 has [extensions](crate::extension), and the names of slots.
 /// Version 11 tells other nodes why a leader has resigned, and has nothing new for clients.
-pub const PROTOCOLS: Versions = Versions { min: 3, max: 11 };
+/// Version 12 probes the links between nodes with full segments, and has nothing new for clients.
+pub const PROTOCOLS: Versions = Versions { min: 3, max: 12 };
 /// Largest handshake, in bytes.
 pub const HANDSHAKE_BYTES: usize = 4096;
 /// The name of [`HANDSHAKE_BYTES`] in earlier releases.

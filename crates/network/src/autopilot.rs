@@ -6,6 +6,7 @@ mod broken_links;
 mod link;
 pub(crate) mod log;
 pub(crate) mod polls;
+mod probes;
 mod progress;
 
 use std::collections::VecDeque;
@@ -17,6 +18,7 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tenure_api::frame::Change;
+use tenure_api::health::Finding;
 use tenure_api::{Member, MemberRole};
 use tenure_state_machine::placement::PlacementChange;
 use tenure_storage::{LogStore, Raft, Vote};
@@ -27,6 +29,7 @@ use tokio::time::{Instant, sleep_until};
 use self::backlog::Backlog;
 use self::board::Board;
 use crate::health::judge::{Action, Decision, Facts, SLOW_ROUND_TRIP, judge};
+use crate::health::probed::ProbedLinks;
 use crate::health::space::Space;
 use crate::health::topology::Topology;
 use crate::health::{Observed, Verdict};
@@ -93,7 +96,9 @@ impl Autopilot {
                 let facts = self.facts(&mut commits, Instant::now() < overloaded_until);
                 let before = board.last_verdict();
                 let decision @ Decision { action, .. } = judge(&before, &facts);
-                log_changes(&before, &decision.verdict);
+                log_changes(&before, &decision.verdict, &facts.probed);
+                let own = decision.verdict.members.get(&facts.leader);
+                let finding = own.and_then(|own| own.explain(facts.leader, &facts.probed));
                 space = decision.space;
                 *members.topology.lock() = decision.topology;
                 members.proposer.set_sync(decision.verdict.quorum_sync().unwrap_or_default());
@@ -105,6 +110,12 @@ impl Autopilot {
                 // A resignation does not wait: the action before it may hang for the same reason.
                 let most = if resigns { 2 } else { 1 };
                 if let Some(action) = action.filter(|_| acting.len() < most) {
+                    if let (Action::Resign(to), Some(Finding { reason, .. })) = (action, finding) {
+                        tracing::warn!(
+                            to,
+                            "this node is unhealthy, and transfers leadership: {reason}"
+                        );
+                    }
                     acting.spawn(act(members.clone(), action));
                 }
             } else {
@@ -180,6 +191,7 @@ impl Autopilot {
             leader: status.id,
             members: status.members.iter().map(observe).collect(),
             details: self.board.all_details(),
+            probed: self.board.probed_links(),
             catch_up_bytes: paused.filter_map(catch_up).collect(),
             reclaiming: space.reclaiming.clone(),
             tables_hang: self.board.tables_hang(),
@@ -221,10 +233,10 @@ async fn end_lease(raft: Raft, term: u64, leader: u64) {
     drop(raft.handle_transfer_leader(transfer).await);
 }
 
-fn log_changes(before: &Verdict, now: &Verdict) {
+fn log_changes(before: &Verdict, now: &Verdict, probed: &ProbedLinks) {
     for (&node, member) in &now.members {
         let before = before.members.get(&node).copied().unwrap_or_default();
-        match member.finding(node) {
+        match member.explain(node, probed) {
             _ if before.condition == member.condition => {}
             Some(finding) => {
                 let condition = member.condition.name();
@@ -242,10 +254,7 @@ async fn act(members: Members, action: Action) {
     let deadline = Instant::now() + members.silent;
     let done: Result<_, Undecided> = async {
         let change = match action {
-            Action::Resign(to) => {
-                tracing::warn!(to, "this node is unhealthy, and transfers leadership");
-                Change::Transfer { to }
-            }
+            Action::Resign(to) => Change::Transfer { to },
             Action::Prefer(to) => {
                 // The time of the move is committed first, so that later leaders also keep the interval.
                 members.place(PlacementChange::Moving, deadline).await?;

@@ -13,6 +13,8 @@
 //!   refuses what takes space instead, so that releases and purges still commit.
 //! - The delay for which a leader resigns can also fail its transfer. So a round later its
 //!   followers *dismiss* it: for a few election timeouts they take no appends of it, as if it were dead.
+//! - A member whose links drop large packets counts as one with a slow network, unless every voter's
+//!   links do ([`probed`]).
 //! - No automatic action lowers availability. A successor reaches all members that the leader
 //!   reaches, unless the leader cannot serve. An odd number of voters grows by two. [`topology`]
 //!   judges these actions, and those of operators.
@@ -22,6 +24,7 @@
 mod explain;
 pub(crate) mod judge;
 mod prefer;
+pub(crate) mod probed;
 pub(crate) mod retention;
 pub(crate) mod space;
 pub(crate) mod topology;
@@ -159,6 +162,10 @@ impl Verdict {
 
     fn voters(&self) -> impl Iterator<Item = (u64, &Assessment)> + Clone {
         self.members.iter().filter(|(_, it)| it.observed.is_voter).map(|(id, it)| (*id, it))
+    }
+
+    pub(crate) fn voter_ids(&self) -> BTreeSet<u64> {
+        self.voters().map(|(id, _)| id).collect()
     }
 
     fn is_majority(&self, voters: usize) -> bool {

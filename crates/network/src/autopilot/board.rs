@@ -14,11 +14,13 @@ use tokio::time::{Instant, sleep};
 
 use super::broken_links::BrokenLinks;
 use super::link::Link;
-use super::progress::ApplyProgress;
+use super::progress::{ApplyProgress, is_flush};
 use crate::config::{Config, Policy};
 use crate::health::judge::{ROUNDS, SLOW_DISK};
+use crate::health::probed::ProbedLinks;
 use crate::health::space::Space;
 use crate::health::{Details, Report, Verdict};
+use crate::raft::envelope::PROBE_PROTOCOL;
 
 /// An idle log is synced after this pause, so that a slow disk is known before a request meets it.
 const PROBE_PAUSE: Duration = Duration::from_secs(2);
@@ -108,11 +110,13 @@ impl Board {
         let verdict = self.verdict_within(self.election()).unwrap_or_default();
         let topology = verdict.topology(&self.all_details(), self.election());
         self.broken_links.lock().note(topology.broken_links());
+        // A member that no result can pass counts as one whose network is too slow to serve.
+        let blocked = if self.drops_large_packets() { self.election() } else { Duration::ZERO };
         self.log.probe(PROBE_PAUSE);
         let free = self.disk.0.free_bytes(&self.disk.1);
         let mut own = self.own.lock();
         let was_full = own.is_full();
-        (own.scheduling, own.network) = (late, queueing);
+        (own.scheduling, own.network) = (late, queueing.max(blocked));
         match free {
             Ok(free) => own.free_bytes = free,
             Err(error) => tracing::warn!(%error, "the free disk space could not be read"),
@@ -138,7 +142,9 @@ impl Board {
     /// times cannot be compared between members, because followers read much less than a leader.
     fn stall(&self) -> Duration {
         let applied = self.state.applied().index;
-        let stall = self.applying.lock().stall(applied).max(self.state.read_stall());
+        let applying = Some(self.applying.lock().stall(applied))
+            .filter(|stall| !is_flush(*stall, self.log.sync_latency(), self.election()));
+        let stall = applying.unwrap_or_default().max(self.state.read_stall());
         if stall < self.election() { Duration::ZERO } else { stall }
     }
 
@@ -166,7 +172,7 @@ impl Board {
         links.iter().filter(|(_, link)| link.resigned_with_slow_reads).map(|(id, _)| *id).collect()
     }
 
-    fn election(&self) -> Duration {
+    pub(super) fn election(&self) -> Duration {
         self.round * ROUNDS
     }
 
@@ -184,6 +190,32 @@ impl Board {
         let links = self.links.lock();
         let fresh = links.iter().filter(|(_, link)| link.report(self.fresh_for).is_some());
         fresh.filter_map(|(id, link)| Some((*id, link.details.clone()?))).chain([own]).collect()
+    }
+
+    /// Whether large packets pass, for each member of which this node's probes have shown that.
+    pub(crate) fn own_probes(&self) -> BTreeMap<u64, bool> {
+        let links = self.links.lock();
+        let fresh = links.iter().filter(|(_, link)| link.report(self.fresh_for).is_some());
+        let probed = fresh.filter(|(_, link)| link.protocol >= PROBE_PROTOCOL);
+        probed.filter_map(|(id, link)| Some((*id, link.probes.pass()?))).collect()
+    }
+
+    /// The results of this node's probes, and of those that the members have reported lately.
+    pub(super) fn probed_links(&self) -> ProbedLinks {
+        let own = self.own_probes();
+        let links = self.links.lock();
+        let fresh = links.iter().filter(|(_, link)| link.report(self.fresh_for).is_some());
+        let all = fresh.map(|(id, link)| (*id, &link.probed)).chain([(self.id, &own)]);
+        let each =
+            all.flat_map(|(from, probed)| probed.iter().map(move |(to, it)| ((from, *to), *it)));
+        ProbedLinks(each.collect())
+    }
+
+    /// Whether large packets fail between this node and the majority, and pass between others.
+    fn drops_large_packets(&self) -> bool {
+        let voters = self.verdict.lock().0.voter_ids();
+        let reaches = self.details().reaches;
+        self.probed_links().single_out(self.id, &voters, |id| reaches.contains(&id))
     }
 
     pub(super) fn leader_reaches(&self, id: u64) -> bool {
@@ -295,7 +327,7 @@ impl Board {
 
     /// None without a leader, and under one of an older build.
     pub(crate) fn health(&self) -> Option<Health> {
-        let mut health = self.verdict_within(self.fresh_for)?.explain();
+        let mut health = self.verdict_within(self.fresh_for)?.explain(&self.probed_links());
         health.findings.extend(self.broken_links.lock().findings(self.fresh_for));
         Some(health)
     }

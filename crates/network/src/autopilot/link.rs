@@ -1,9 +1,11 @@
 //! What the polls of another member say of the link to it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::probes::Probes;
 use crate::health::judge::SLOW_ROUND_TRIP;
 use crate::health::{Details, Report};
 
@@ -13,6 +15,12 @@ const USUAL_FOR: Duration = Duration::from_secs(10 * 60);
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) is_older_build: bool,
+    /// The protocol version of the polls.
+    pub(super) protocol: u16,
+    /// This node's probes of the link.
+    pub(super) probes: Probes,
+    /// The results of the member's own probes, by the other end of each link.
+    pub(super) probed: BTreeMap<u64, bool>,
     /// When the poll was sent that has no answer yet.
     pub(super) asked: Option<Instant>,
     /// Since when polls have failed.
@@ -57,6 +65,14 @@ impl Link {
 
     pub(super) fn has_stalled_within(&self, window: Duration) -> bool {
         self.stalls[0].is_some_and(|(_, ended)| ended.elapsed() < window)
+    }
+
+    /// Whether polls have passed without a delay throughout the last `window`.
+    pub(super) fn is_quick(&self, window: Duration) -> bool {
+        self.failing.is_none()
+            && self.report(window).is_some()
+            && !self.has_stalled_within(window)
+            && self.excess(window).is_some_and(|excess| excess < SLOW_ROUND_TRIP)
     }
 
     /// By how much a round trip is longer than usual. Packet loss and resets delay only some polls, so

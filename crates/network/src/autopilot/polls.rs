@@ -3,6 +3,7 @@
 //! Followers ask, too. So each member knows whether its own network is slow, and a new leader has all
 //! reports at once.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use tokio_util::task::JoinMap;
 
 use super::board::Board;
 use super::link::Link;
+use super::probes::{self, Probes};
 use crate::health::judge::ROUNDS;
 use crate::raft::envelope::{self, Request, Response};
 use crate::raft::send::PeerDialler;
@@ -24,7 +26,7 @@ const MAX_BACKOFF: u32 = 16;
 /// The pause between polls after a slow one. It takes many polls to tell packet loss from one stall.
 const QUICK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Keeps one task for each other member.
+/// Keeps one task for each other member, which also probes the link to it.
 pub(crate) async fn run(board: Arc<Board>, raft: Raft, dialler: PeerDialler) {
     let mut polled = JoinMap::new();
     loop {
@@ -36,22 +38,25 @@ pub(crate) async fn run(board: Arc<Board>, raft: Raft, dialler: PeerDialler) {
         for (&id, _) in members.nodes() {
             if id != dialler.identity.node_id && !polled.contains_key(&id) {
                 let (board, dialler) = (Arc::clone(&board), dialler.clone());
-                polled.spawn(id, Poller { board, dialler, id, backoff: 1 }.run());
+                polled.spawn(id, async move {
+                    let poller = Poller { board: &board, dialler: &dialler, id, backoff: 1 };
+                    tokio::join!(poller.run(), probes::run(&board, &dialler, id));
+                });
             }
         }
         sleep(board.round).await;
     }
 }
 
-struct Poller {
-    board: Arc<Board>,
-    dialler: PeerDialler,
+struct Poller<'a> {
+    board: &'a Board,
+    dialler: &'a PeerDialler,
     id: u64,
     /// Rounds before the next dial.
     backoff: u32,
 }
 
-impl Poller {
+impl Poller<'_> {
     async fn run(mut self) {
         loop {
             if let Err(error) = self.poll().await {
@@ -71,6 +76,7 @@ impl Poller {
             // A member that has just answered is more likely behind a bad link than gone.
             if self.board.report_of(self.id).is_none() {
                 self.backoff = MAX_BACKOFF.min(self.backoff * 2);
+                self.update(|link| link.probes = Probes::default());
             }
         }
     }
@@ -80,6 +86,7 @@ impl Poller {
         let address = self.dialler.identity.addresses.rpc(self.id);
         let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
         let mut connection = self.dialler.dial(self.id, &address).await?;
+        self.update(|link| link.protocol = connection.protocol);
         if connection.protocol < envelope::PROTOCOL {
             self.update(|link| link.is_older_build = true);
             connection.ended().await;
@@ -91,11 +98,13 @@ impl Poller {
             let pause = self.board.round * if verdict.is_some() { 2 } else { 1 };
             self.update(|link| link.asked = Some(Instant::now()));
             let request = match connection.protocol {
+                envelope::PROBE_PROTOCOL.. => Request::Probed(verdict),
                 envelope::RESIGNATION_PROTOCOL.. => Request::Resignation(verdict),
                 envelope::DETAILS_PROTOCOL.. => Request::Details(verdict),
                 _ => Request::Health(verdict),
             };
             let answer = timeout(self.dialler.answer_within, connection.ask(&request)).await??;
+            let mut probed = BTreeMap::new();
             // An older build does not say why it has resigned, so reads may have been the cause.
             let (report, details, had_slow_reads) = match answer {
                 Response::Health(report) => (report, None, true),
@@ -103,11 +112,15 @@ impl Poller {
                 Response::Resignation { report, details, had_slow_reads } => {
                     (report, Some(details), had_slow_reads)
                 }
+                Response::Probed { report, details, had_slow_reads, passes } => {
+                    probed = passes;
+                    (report, Some(details), had_slow_reads)
+                }
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             };
             self.update(|link| {
                 link.answered(report);
-                link.details = details;
+                (link.details, link.probed) = (details, probed);
                 link.resigned_with_slow_reads = had_slow_reads;
             });
             self.backoff = 1;

@@ -4,6 +4,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::health::judge::DISK_HANGS;
+
+/// Under heavy writes, apply waits for flushes of the state, which take up to this many syncs.
+const FLUSH_SYNCS: u32 = 32;
+
+/// Whether a disk with syncs of this length explains a stall of apply. Any member with such a disk has
+/// these stalls, each at other moments, so they are no reason to move leadership.
+pub(super) fn is_flush(stall: Duration, sync: Duration, election: Duration) -> bool {
+    stall < (sync * FLUSH_SYNCS).min(election * DISK_HANGS)
+}
+
 /// The applied index, and since when committed entries have been waiting behind it.
 #[derive(Debug, Default)]
 pub(super) struct ApplyProgress(Option<(u64, Instant)>);
@@ -35,5 +46,18 @@ mod tests {
             assert_eq!(progress.stall(applied).as_secs(), seconds, "{committed}, {applied}");
         }
         assert_eq!(progress.stall(7), Duration::ZERO);
+    }
+
+    #[test]
+    fn slow_syncs_explain_a_stall_until_the_disk_counts_as_hanging() {
+        let ms = Duration::from_millis;
+        for (stall, sync, election, expected) in [
+            (4000, 400, 3000, true),
+            (1500, 100, 1000, true),
+            (1000, 5, 1000, false),
+            (8000, 400, 1000, false),
+        ] {
+            assert_eq!(is_flush(ms(stall), ms(sync), ms(election)), expected, "{stall}, {sync}");
+        }
     }
 }

@@ -2,13 +2,14 @@
 
 use tenure_api::health::{Condition, Finding, Health, MemberHealth};
 
+use super::probed::ProbedLinks;
 use super::{Assessment, Verdict};
 
 /// Fewer voters survive no failure.
 const FAULT_TOLERANT: usize = 3;
 
 impl Verdict {
-    pub(crate) fn explain(&self) -> Health {
+    pub(crate) fn explain(&self, probed: &ProbedLinks) -> Health {
         let mut health = Health::default();
         for (id, assessment) in &self.members {
             let mut member = MemberHealth::default();
@@ -16,8 +17,9 @@ impl Verdict {
             member.lag_ms = u64::try_from(assessment.observed.lag.as_millis()).unwrap_or(u64::MAX);
             member.lag_bytes = assessment.observed.lag_bytes;
             health.members.push(member);
-            health.findings.extend(assessment.finding(*id));
+            health.findings.extend(assessment.explain(*id, probed));
         }
+        health.findings.extend(probed.findings());
         health.findings.extend(self.too_few_voters());
         health
     }
@@ -40,6 +42,12 @@ impl Verdict {
 }
 
 impl Assessment {
+    /// Like [`Assessment::finding`], with the cause of a slow network if probes have shown it.
+    pub(crate) fn explain(&self, id: u64, probed: &ProbedLinks) -> Option<Finding> {
+        let probed = probed.finding_of(id).filter(|_| self.condition == Condition::SlowNetwork);
+        probed.or_else(|| self.finding(id))
+    }
+
     pub(crate) fn finding(&self, id: u64) -> Option<Finding> {
         let (observed, report) = (self.observed, self.observed.report.unwrap_or_default());
         let (reason, advice) = match self.condition {

@@ -8,6 +8,7 @@ use tenure_api::health::Condition;
 use tenure_state_machine::placement::Placement;
 
 use self::succession::successor;
+use super::probed::ProbedLinks;
 use super::space::{self, Space};
 use super::topology::{Step, Topology};
 use super::{Assessment, Details, Fitness, Observed, Report, Verdict, prefer};
@@ -36,7 +37,7 @@ pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(100);
 /// A sync or a read is slow if it takes this long.
 pub(crate) const SLOW_DISK: Duration = Duration::from_millis(50);
 /// No load explains a disk that is stuck for this many election timeouts.
-const DISK_HANGS: u32 = 8;
+pub(crate) const DISK_HANGS: u32 = 8;
 /// The minimum time between automatic moves, and the length of a first probation.
 const MINUTE: Duration = Duration::from_secs(60);
 /// With this many, the probation takes 16 minutes.
@@ -83,6 +84,7 @@ pub(crate) struct Facts {
     pub(crate) members: BTreeMap<u64, Observed>,
     /// Of the members that have sent them lately, and of the leader.
     pub(crate) details: BTreeMap<u64, Details>,
+    pub(crate) probed: ProbedLinks,
     /// The disk space that each paused member needs to catch up.
     pub(crate) catch_up_bytes: BTreeMap<u64, u64>,
     /// [`Space::reclaiming`] of the last round.
@@ -309,7 +311,8 @@ fn preferred(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u6
         // The preference also holds during an upgrade.
         let worst = if voter.observed.is_older_build { Fitness::Unknown } else { Fitness::Healthy };
         let is_fit = voter.fitness() <= worst && voter.suspicion == 0;
-        let reaches_all = topology.after(Step::Transfer(*id)).is_ok_and(|risk| risk.cut_off == 0);
+        let reaches_all = topology.after(Step::Transfer(*id)).is_ok_and(|risk| risk.cut_off == 0)
+            && facts.probed.failures(*id) == 0;
         *id != facts.leader && region(*id).is_some() && is_fit && is_steady(*id) && reaches_all
     });
     let ready: Vec<u64> = ready.map(|(id, _)| id).collect();

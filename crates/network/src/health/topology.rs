@@ -55,7 +55,7 @@ impl Verdict {
         election: Duration,
     ) -> Topology {
         let responds = |member: &Assessment| member.observed.silence < election;
-        let voters = self.voters().map(|(id, _)| id).collect();
+        let voters = self.voter_ids();
         let mut topology = Topology { leader: self.leader, voters, ..Topology::default() };
         for (&id, member) in &self.members {
             topology.unhealthy.extend(member.finding(id).map(|finding| (id, finding.reason)));

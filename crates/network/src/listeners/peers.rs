@@ -1,5 +1,6 @@
 //! Answers what a peer asks beside Raft: health, load, and relayed HTTP requests.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -33,6 +34,10 @@ impl Host for PeerHost {
 
     fn resigned_with_slow_reads(&self) -> bool {
         self.board.resigned_with_slow_reads()
+    }
+
+    fn probed(&self) -> BTreeMap<u64, bool> {
+        self.board.own_probes()
     }
 
     fn is_dismissed(&self, term: u64) -> bool {

@@ -1,6 +1,7 @@
 //! A connection that this node has opened to a peer.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -8,7 +9,7 @@ use tenure_api::handshake::PROTOCOLS;
 use tenure_transport::wire::{self, Frames};
 use tenure_transport::{ReadHalf, Socket, WriteHalf};
 use tokio::io::AsyncWriteExt as _;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::raft::envelope::{self, Request, Response};
 use crate::raft::messages::{PeerAnswer, PeerFrame};
@@ -60,6 +61,22 @@ impl PeerConnection {
     pub(crate) async fn response(&mut self) -> io::Result<Response> {
         let frame = self.exchange().await?;
         envelope::open(&frame).unwrap_or_else(|| decoded(&frame).and(Err(unexpected())))
+    }
+
+    /// Exchanges two full segments in each direction, from [`envelope::PROBE_PROTOCOL`] on. That may take
+    /// any time, but fails with `TimedOut` if it makes no progress for `silence`.
+    pub(crate) async fn probe(&mut self, silence: Duration) -> io::Result<()> {
+        let padding = envelope::padding(self.write.segment_bytes());
+        envelope::push(&mut self.bytes, &Request::Probe(padding))?;
+        timeout(silence, self.flush()).await??;
+        loop {
+            match self.frames.arrived().map_err(io::Error::other)?.map(|it| envelope::open(&it)) {
+                None => timeout(silence, self.frames.more()).await?.map_err(io::Error::other)?,
+                Some(Some(Ok(Response::Receiving))) => {}
+                Some(Some(Ok(Response::Probe(_)))) => return Ok(()),
+                Some(_) => return Err(unexpected()),
+            }
+        }
     }
 
     async fn exchange(&mut self) -> io::Result<Bytes> {

@@ -3,9 +3,11 @@
 //!
 //! An envelope begins with a byte with which no other frame between nodes begins. THE WIRE FORMAT.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
+use rand::distr::{Alphanumeric, SampleString as _};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tenure_state_machine::access::Principal;
@@ -24,6 +26,8 @@ pub(crate) const DETAILS_PROTOCOL: u16 = 10;
 pub(crate) const CALENDAR_PROTOCOL: u16 = 10;
 /// The oldest one that has [`Request::Resignation`].
 pub(crate) const RESIGNATION_PROTOCOL: u16 = 11;
+/// The oldest one that has [`Request::Probe`] and [`Request::Probed`].
+pub(crate) const PROBE_PROTOCOL: u16 = 12;
 const MARKER: u8 = 0xff;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,6 +45,10 @@ pub(crate) enum Request {
     Calendar,
     /// Like [`Request::Details`], and also asks why the member last resigned.
     Resignation(Option<Verdict>),
+    /// Like [`Request::Resignation`], and also asks for the results of the member's probes.
+    Probed(Option<Verdict>),
+    /// Has [`padding`], and so has its response.
+    Probe(String),
 }
 
 /// Names and values of HTTP header fields.
@@ -81,6 +89,19 @@ pub(crate) enum Response {
         /// Whether the member's reads were slow when it last resigned.
         had_slow_reads: bool,
     },
+    Probed {
+        report: Report,
+        details: Details,
+        had_slow_reads: bool,
+        /// Whether large packets pass, for each member of which the probes have shown that.
+        passes: BTreeMap<u64, bool>,
+    },
+    Probe(String),
+}
+
+/// Fills two segments of a connection. It is random, because a tunnel may compress packets.
+pub(super) fn padding(segment_bytes: usize) -> String {
+    Alphanumeric.sample_string(&mut rand::rng(), 2 * segment_bytes)
 }
 
 pub(crate) fn push(bytes: &mut Vec<u8>, message: &impl Serialize) -> io::Result<()> {
@@ -144,6 +165,15 @@ mod tests {
                 details: Details::default(),
                 had_slow_reads: true,
             }),
+            line(Request::Probed(None)),
+            line(Response::Probed {
+                report: Report::default(),
+                details: Details::default(),
+                had_slow_reads: true,
+                passes: [(2, true), (3, false)].into(),
+            }),
+            line(Request::Probe("ab".to_owned())),
+            line(Response::Probe("cd".to_owned())),
         ];
         let mut mint = goldenfile::Mint::new("tests/golden");
         write!(mint.new_goldenfile("envelopes.txt").unwrap(), "{}", lines.concat()).unwrap();

@@ -12,7 +12,7 @@
 //!   Otherwise, while this node's disk hangs, it would keep every append that the leader sends
 //!   again. Only a snapshot that has fully arrived is installed to the end.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;
@@ -100,6 +100,8 @@ pub(crate) trait Host: Debug + Send + Sync {
     fn details(&self) -> Details;
     /// Whether this node's reads were slow when it last resigned.
     fn resigned_with_slow_reads(&self) -> bool;
+    /// Whether large packets pass, for each member of which this node's probes have shown that.
+    fn probed(&self) -> BTreeMap<u64, bool>;
     /// Whether the leader of this term has resigned.
     fn is_dismissed(&self, term: u64) -> bool;
     fn first_attempts(&self, node_id: u64) -> u64;
@@ -149,6 +151,7 @@ pub(crate) async fn serve(
     from: u64,
     allowed: io::Result<()>,
 ) -> io::Result<()> {
+    let segment_bytes = write.segment_bytes();
     let replies = Replies { write: write.into(), protocol };
     let mut receiving = None;
     let mut bytes = Vec::new();
@@ -164,7 +167,7 @@ pub(crate) async fn serve(
                     _ = frames.next() => Ok(()),
                 };
             }
-            match service.handle_envelope(request, &allowed, &mut receiving).await {
+            match service.handle_envelope(request, &allowed, segment_bytes, &mut receiving).await {
                 Ok(response) => envelope::push(&mut bytes, &response)?,
                 Err(reason) => push(&mut bytes, &PeerAnswer::Failed(reason))?,
             }
@@ -284,6 +287,7 @@ impl PeerService {
         &self,
         request: Request,
         allowed: &io::Result<()>,
+        segment_bytes: usize,
         receiving: &mut Option<Download>,
     ) -> Result<Response, String> {
         self.check_sender(allowed)?;
@@ -297,6 +301,13 @@ impl PeerService {
                 details: self.host.details(),
                 had_slow_reads: self.host.resigned_with_slow_reads(),
             }),
+            Request::Probed(verdict) => Ok(Response::Probed {
+                report: self.host.report(verdict),
+                details: self.host.details(),
+                had_slow_reads: self.host.resigned_with_slow_reads(),
+                passes: self.host.probed(),
+            }),
+            Request::Probe(_) => Ok(Response::Probe(envelope::padding(segment_bytes))),
             Request::Snapshot { transfer } => {
                 let resumable = Arc::clone(&self.resumable);
                 let resumed = self.state.blocking(move |state| {

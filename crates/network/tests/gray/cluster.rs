@@ -150,6 +150,11 @@ impl Cluster {
         }
     }
 
+    /// Limits the size of packets in these directions, and in no others.
+    pub(crate) fn drop_large_packets(&self, directions: &[(u64, u64)]) {
+        *self.links.max_packet.lock() = directions.iter().map(|it| (*it, 1400)).collect();
+    }
+
     pub(crate) fn set_link(&self, id: u64, link: Link) {
         self.links.of.lock().insert(id, link);
     }

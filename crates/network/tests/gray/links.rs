@@ -32,11 +32,18 @@ pub(crate) struct Links {
     pub(crate) of: Mutex<BTreeMap<u64, Link>>,
     /// Nothing passes from the first node of a pair to the second.
     pub(crate) cut: Mutex<BTreeSet<(u64, u64)>>,
+    /// Larger packets from the first node of a pair to the second are dropped.
+    pub(crate) max_packet: Mutex<BTreeMap<(u64, u64), usize>>,
     /// By node, and whether it sends.
     busy_until: Mutex<BTreeMap<(u64, bool), Instant>>,
 }
 
 impl Links {
+    fn passes(&self, direction: (u64, u64), bytes: usize) -> bool {
+        let fits = self.max_packet.lock().get(&direction).is_none_or(|it| bytes.min(PACKET) <= *it);
+        fits && !self.cut.lock().contains(&direction)
+    }
+
     async fn carry(
         &self,
         (from, to): (u64, u64),
@@ -47,7 +54,7 @@ impl Links {
         let send = async move {
             let (mut buffer, mut carried) = (vec![0; SEGMENT], 0);
             while let Ok(length @ 1..) = read.read(&mut buffer).await {
-                while self.cut.lock().contains(&(from, to)) {
+                while !self.passes((from, to), length) {
                     sleep(Duration::from_millis(200)).await;
                 }
                 let (mut leaves, mut delay) = (Instant::now(), Duration::ZERO);

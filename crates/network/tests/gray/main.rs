@@ -13,7 +13,9 @@ mod bootstrap;
 mod cluster;
 mod combined;
 mod links;
+mod mtu;
 mod overload;
+mod status;
 
 use cluster::{Cluster, ms, within};
 use futures_util::future::join_all;
@@ -197,7 +199,8 @@ async fn a_successor_with_a_busy_link_stays_while_it_serves_another_tenant() {
     let successor = cluster.leader().unwrap();
     cluster.set_link(successor, Link { is_fair: true, ..mbits(1) });
     let caller = cluster.caller(successor).await;
-    tokio::spawn(caller.clone().load(300, ms(100), 12_000));
+    // With results below 16 KiB, the window swings so far that any small change decides this test.
+    tokio::spawn(caller.clone().load(150, ms(200), 24_000));
     for _ in 0..6 {
         sleep(ms(2000)).await;
         caller.run(cluster::acquire("light", 30_000), 0).await.unwrap();

@@ -21,7 +21,7 @@ use crate::node::process::ThisProcess;
 use crate::node::security::check_secured;
 use crate::node::successors;
 
-/// A follower keeps five connections to its leader. Ten followers fit, whatever the limit of a port.
+/// A follower keeps six connections to its leader. Eight followers fit, whatever the limit of a port.
 const MIN_PEER_CONNECTIONS: usize = 50;
 
 /// Starts the node. If it has lost its disk, and another id was set aside for it, it starts with that.

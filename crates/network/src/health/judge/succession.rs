@@ -11,10 +11,12 @@ pub(super) fn successor(verdict: &Verdict, topology: &Topology, facts: &Facts) -
     let leader = UnhealthyLeader::of(verdict, facts).filter(UnhealthyLeader::may_resign)?;
     let candidates = leader
         .better_voters()
-        .filter(|(id, voter)| leader.accepts(voter) && leader.transfer_helps(*id));
+        .filter(|(id, voter)| leader.accepts(voter) && leader.transfer_helps(*id))
+        .filter(|(id, _)| leader.accepts_links_of(*id));
     let ranked = candidates.filter_map(|(id, voter)| {
         let risk = topology.after(Step::Transfer(id)).ok()?;
-        let rank = (voter.is_slow(), risk, voter.fitness(), prefer::rank(&facts.placement, id));
+        let links = (facts.probed.failures(id), risk);
+        let rank = (voter.is_slow(), links, voter.fitness(), prefer::rank(&facts.placement, id));
         (risk.cut_off == 0 || leader.cannot_serve()).then_some((rank, voter.observed.silence, id))
     });
     ranked.min().map(|(.., id)| id)
@@ -73,6 +75,17 @@ impl<'a> UnhealthyLeader<'a> {
         }
         voter.fitness() <= Fitness::OnProbation
             || (self.can_only_follow() && serves_slowly(voter, self.facts))
+    }
+
+    /// A leader that resigns for its failed links needs a successor whose probes pass. Any other one only
+    /// must not make the links worse.
+    fn accepts_links_of(&self, successor: u64) -> bool {
+        let (probed, voters) = (&self.facts.probed, self.verdict.voter_ids());
+        let is_cut_off = |id| probed.cut_off(id, &voters, |_| true);
+        if is_cut_off(self.facts.leader) {
+            return self.condition != Condition::SlowNetwork || probed.confirm(successor, &voters);
+        }
+        !is_cut_off(successor)
     }
 
     /// A slow log or link delays every majority that it is part of, whoever leads. So the successor

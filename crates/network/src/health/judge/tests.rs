@@ -61,6 +61,7 @@ impl Cluster {
             leader: 1,
             members: BTreeMap::new(),
             details: BTreeMap::new(),
+            probed: ProbedLinks::default(),
             catch_up_bytes: BTreeMap::new(),
             reclaiming: BTreeSet::new(),
             tables_hang: false,
@@ -163,6 +164,28 @@ fn a_slow_voter_is_the_last_resort_of_a_leader_that_can_only_follow() {
         cluster.facts.tables_hang = false;
         assert_eq!(cluster.run(200, &members), None, "{members}");
     }
+}
+
+#[test]
+fn leadership_moves_only_to_a_voter_whose_probes_pass() {
+    let (yes, no) = (Some(true), Some(false));
+    // The links are 1-2, 1-3 and 2-3.
+    for (members, links, action) in [
+        ("net=1000, ok, ok", [no, no, yes], Some(Resign(2))),
+        ("net=1000, ok, ok", [no, no, no], None),
+        ("net=1000, ok, ok", [no, no, None], None),
+        ("free=100, ok, ok", [no, no, no], Some(Resign(2))),
+        ("free=100, ok, ok", [no, yes, yes], Some(Resign(3))),
+        ("sync=2500, ok, lag=1500", [no, yes, no], None),
+    ] {
+        let mut cluster = Cluster::preferring(&[]);
+        let known = [(1, 2), (1, 3), (2, 3)].into_iter().zip(links);
+        cluster.facts.probed.0 = known.filter_map(|(link, it)| Some((link, it?))).collect();
+        assert_eq!(cluster.run(10, members).map(|it| it.1), action, "{members}: {links:?}");
+    }
+    let mut cluster = Cluster::preferring(&["us"]);
+    cluster.facts.probed.0.insert((2, 3), false);
+    assert_eq!(cluster.run(100, "ok, ok, ok"), None);
 }
 
 #[test]
