@@ -61,7 +61,7 @@ const fn simulated(test: &'static str) -> Ring {
 }
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 76] = [
+pub(crate) const BUGS: [Bug; 78] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -510,6 +510,19 @@ pub(crate) const BUGS: [Bug; 76] = [
             "gray",
             "bootstrap::an_idle_tick_costs_a_new_cluster_neither_its_version_nor_its_token_floor",
         )],
+    },
+    Bug {
+        number: 77,
+        name: "addresses-not-remembered",
+        rings: &[
+            simulated("a_failover_does_not_wait_for_slow_lookups"),
+            simulated("a_follower_forwards_its_first_large_result_while_lookups_fail"),
+        ],
+    },
+    Bug {
+        number: 78,
+        name: "probes-too-small",
+        rings: &[simulated("leadership_leaves_a_link_that_drops_large_packets")],
     },
 ];
 

@@ -13,6 +13,7 @@ pub(crate) mod actions;
 mod host;
 pub(crate) mod liveness;
 pub(crate) mod locks;
+mod names;
 mod network;
 pub(crate) mod quorum_loss;
 mod tap;
@@ -213,7 +214,7 @@ impl Run {
     fn start(&mut self, id: u64) {
         let machine = Arc::clone(&self.machines[&id]);
         let host = Host::at(self.now);
-        let net = Arc::new(Interface(id, self.network.clone()));
+        let net = Arc::new(Interface::new(id, self.network.clone()));
         let [rpc, http] = [address(id), member(id).http].map(|at| self.network.ports.listen(&at));
         let rpc = self.tap.attach(&machine, rpc);
         host.runtime.spawn(machine.serve(net, rpc, Some(http), host.origin));

@@ -90,6 +90,31 @@ fn a_flood_of_heartbeats_uses_the_capacity() {
 }
 
 #[test]
+fn a_failover_does_not_wait_for_slow_lookups() {
+    script_is_right("slow-lookups");
+}
+
+#[test]
+fn a_follower_forwards_its_first_large_result_while_lookups_fail() {
+    script_is_right("failing-lookups");
+}
+
+#[test]
+fn members_whose_names_move_are_found() {
+    script_is_right("moved-names");
+}
+
+#[test]
+fn members_that_swap_their_addresses_during_slow_lookups_are_found() {
+    script_is_right("swapped-addresses");
+}
+
+#[test]
+fn leadership_leaves_a_link_that_drops_large_packets() {
+    script_is_right("mtu-black-hole");
+}
+
+#[test]
 fn service_returns_after_the_leader_has_lost_its_majority() {
     are_right(&["--quorum-loss", "--from", "0", "--seeds", "12"]);
 }

@@ -17,13 +17,16 @@ use tenure_network::Profile;
 use self::faults::{Episode, Fault, Target};
 use self::load::Work;
 use super::ms;
+use super::names::LookupFault;
 use super::network::LinkFault;
 use crate::Variant;
 use crate::run::Report;
 
 /// The minimum of each event in 100 runs.
-pub(crate) const FLOORS: [(&str, u64); 6] = [
+pub(crate) const FLOORS: [(&str, u64); 8] = [
     ("episodes", 200),
+    ("faults of names", 15),
+    ("faults of packet sizes", 5),
     ("flapping episodes", 30),
     ("outages", 10),
     ("overloads", 25),
@@ -47,6 +50,16 @@ pub(crate) enum Script {
     SlowLinks,
     /// More heartbeats arrive than slow disks can commit.
     HeartbeatFlood,
+    /// Each lookup takes 5 s, and the leader crashes.
+    SlowLookups,
+    /// Lookups fail before a follower has forwarded its first large result.
+    FailingLookups,
+    /// Both followers move to new addresses, and the leader crashes.
+    MovedNames,
+    /// The followers swap their addresses during slow lookups, and the leader crashes.
+    SwappedAddresses,
+    /// The leader's link drops packets above 1400 bytes.
+    MtuBlackHole,
 }
 
 enum Case {
@@ -80,6 +93,19 @@ impl Script {
                 has_caches: false,
                 bytes_per_second,
                 load,
+                has_pinned_users: false,
+                episodes,
+            })
+        };
+        let with_pinned_users = |episodes| {
+            Case::Recovery(recovery::Case {
+                voters: 3,
+                profile: Profile::Lan,
+                snapshot_entries: None,
+                has_caches: true,
+                bytes_per_second: None,
+                load: None,
+                has_pinned_users: true,
                 episodes,
             })
         };
@@ -94,6 +120,8 @@ impl Script {
         };
         let from = |begins_ms, target, fault| Episode::lasting(ms(begins_ms), target, fault);
         let second = Duration::from_secs(1);
+        let slow_lookups = from(0, Target::All, Fault::Lookups(LookupFault::Slow(second * 5)));
+        let crash = from(2000, Target::Leader, Fault::Crash);
         match self {
             Self::SlowSuccessor => {
                 let hiccup = from(0, Target::Leader, slow_disk(2500, 0)).ending_after(second * 5);
@@ -143,6 +171,22 @@ impl Script {
             }
             Self::HeartbeatFlood => {
                 no_collapse(Target::All, slow_disk(400, 0), Work::Extends, true)
+            }
+            Self::SlowLookups => with_pinned_users(vec![slow_lookups, crash]),
+            Self::FailingLookups => {
+                with_pinned_users(vec![from(0, Target::All, Fault::Lookups(LookupFault::Failing))])
+            }
+            Self::MovedNames => {
+                let moved = |steps| from(1900, Target::Follower(steps), Fault::Moved);
+                with_pinned_users(vec![moved(1), moved(2), crash])
+            }
+            Self::SwappedAddresses => {
+                let swap = from(1900, Target::Follower(1), Fault::Swapped(1));
+                with_pinned_users(vec![slow_lookups, swap, crash])
+            }
+            Self::MtuBlackHole => {
+                let black_hole = Fault::Link(LinkFault::MaxPacket(1400));
+                with_pinned_users(vec![from(0, Target::Leader, black_hole)])
             }
         }
     }

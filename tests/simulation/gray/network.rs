@@ -1,5 +1,5 @@
-//! Connections with bandwidth, packet loss and resets. The simulator moves their bytes, so they go on
-//! while a host gets no CPU. Clients are next to every node, and their links have no faults.
+//! Connections with bandwidth, packet loss, size limits and resets. The simulator moves their bytes, so
+//! they go on while a host gets no CPU. Clients are next to every node, and their links have no faults.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use tenure_transport::{Dialler, Dialling, Memory, ReadHalf, Socket, WriteHalf};
+use tenure_transport::{Dialler, Dialling, Memory, ReadHalf, Resolving, Socket, WriteHalf};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex, split};
 use tokio::time::sleep;
 
+use super::names::{Names, Resolver};
 use crate::links::address;
 
 const PACKET: usize = 1460;
@@ -19,6 +20,8 @@ const SEND_BUFFER: usize = 128 * 1024;
 /// TCP's first retransmission timeouts, for data and for a handshake. Each further loss doubles them.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 const RETRANSMIT_SYN: Duration = Duration::from_secs(1);
+/// A node ends a connection whose data is not acknowledged for this long.
+const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
 
 /// A fault of all links between one node and the others, in both directions.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -31,12 +34,15 @@ pub(super) enum LinkFault {
     Lossy(f64),
     /// The longest life of a connection.
     Resetting(Duration),
+    /// Larger packets are dropped, and their sender is not told: an MTU black hole.
+    MaxPacket(usize),
 }
 
 /// Clones share their state.
 #[derive(Clone, Default)]
 pub(super) struct Network {
     pub(super) ports: Arc<Memory>,
+    pub(super) names: Names,
     wires: Arc<Mutex<Wires>>,
     connections: Arc<Mutex<Vec<[Flow; 2]>>>,
 }
@@ -65,6 +71,8 @@ struct Flow {
     next_send: Duration,
     /// Each with its earliest arrival. None overtakes another. An empty one ends the connection.
     packets: VecDeque<(Duration, Vec<u8>)>,
+    /// Since when the first packet has been too large to arrive.
+    blocked: Option<Duration>,
 }
 
 impl Network {
@@ -85,6 +93,12 @@ impl Network {
 
     pub(super) fn restore_cut_links(&self) {
         self.wires.lock().cut.clear();
+    }
+
+    /// Ends all connections between these nodes and the others.
+    pub(super) fn disconnect(&self, ids: &[u64]) {
+        let is_of = |(from, to): Direction| ids.contains(&from) || ids.contains(&to);
+        self.connections.lock().retain(|[flow, _]| !is_of(flow.direction));
     }
 
     pub(super) fn step(&self, now: Duration) {
@@ -117,10 +131,17 @@ impl Wires {
                     let losses = (0..6).take_while(|_| rand::random_bool(share)).count();
                     delay = delay.max(timeout * ((1 << losses) - 1));
                 }
-                LinkFault::Resetting(_) => {}
+                LinkFault::Resetting(_) | LinkFault::MaxPacket(_) => {}
             }
         }
         [delay + self.distance, next_send]
+    }
+
+    fn drops(&self, (from, to): Direction, bytes: usize) -> bool {
+        self.faults.iter().any(|(id, fault)| {
+            matches!(fault, LinkFault::MaxPacket(limit) if bytes > *limit)
+                && [from, to].contains(id)
+        })
     }
 
     fn resets(&self, (from, to): Direction, opened: Duration) -> bool {
@@ -142,6 +163,7 @@ impl Flow {
             return false;
         }
         while self.next_send <= now
+            && self.blocked.is_none()
             && let Some(read) = self.read.read(buffer).now_or_never()
         {
             let length = read.unwrap_or(0);
@@ -153,6 +175,10 @@ impl Flow {
             if packet.is_empty() {
                 return false;
             }
+            if wires.drops(self.direction, packet.len()) {
+                return now < *self.blocked.get_or_insert(now) + UNACKNOWLEDGED;
+            }
+            self.blocked = None;
             let Some(written) = self.write.write(packet).now_or_never() else { break };
             // A receiver that has gone ends the connection by its own direction.
             packet.drain(..written.unwrap_or(packet.len()));
@@ -164,20 +190,35 @@ impl Flow {
     }
 }
 
-/// Dials for one node.
-pub(super) struct Interface(pub(super) u64, pub(super) Network);
+/// Dials for one process of a node.
+pub(super) struct Interface {
+    id: u64,
+    network: Network,
+    resolver: Resolver,
+}
+
+impl Interface {
+    pub(super) fn new(id: u64, network: Network) -> Self {
+        Self { id, resolver: Resolver::new(id, network.names.clone()), network }
+    }
+}
 
 impl Dialler for Interface {
     fn dial<'a>(&'a self, called: &'a str) -> Dialling<'a> {
-        let Self(from, network) = self;
-        let to = (1..=9).find(|id| address(*id) == called).expect("only members are dialled");
-        let (out, back) = ((*from, to), (to, *from));
+        let Self { id: from, network, resolver } = self;
         Box::pin(async move {
+            let ip = match called.parse() {
+                Ok(ip) => ip,
+                Err(_) => resolver.clone().look_up(called.to_owned()).await?,
+            };
+            // Nothing responds at an address that no node has.
+            let Some(to) = network.names.node_at(ip) else { return std::future::pending().await };
+            let (out, back) = ((*from, to), (to, *from));
             for direction in [out, back] {
                 let [delay, _] = network.wires.lock().send(direction, 0, RETRANSMIT_SYN);
                 sleep(delay).await;
             }
-            let there = network.ports.dial(called).await?;
+            let there = network.ports.dial(&address(to)).await?;
             let ends: [_; 2] = duplex(SEND_BUFFER).into();
             let [near, far] = ends.map(split).map(|(read, write)| Socket::new(read, write));
             let opened = network.wires.lock().now;
@@ -188,16 +229,22 @@ impl Dialler for Interface {
                 opened,
                 next_send: opened,
                 packets: VecDeque::new(),
+                blocked: None,
             };
             let flows = [flow(out, far.read, there.write), flow(back, there.read, far.write)];
             network.connections.lock().push(flows);
             Ok(near)
         })
     }
+
+    fn resolve_host(&self, name: &str) -> Option<Resolving> {
+        let found = self.resolver.clone().look_up(name.to_owned());
+        Some(Box::pin(async { Ok(vec![found.await?]) }))
+    }
 }
 
 impl std::fmt::Debug for Interface {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Interface({})", self.0)
+        write!(f, "Interface({})", self.id)
     }
 }

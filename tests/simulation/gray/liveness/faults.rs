@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rand::{random_bool, random_range};
 
+use crate::gray::names::LookupFault;
 use crate::gray::network::LinkFault;
 use crate::gray::{CHECK_EVERY, Run, ms};
 
@@ -32,6 +33,11 @@ pub(super) enum Fault {
     /// Less than the minimum of a leader, and more than a follower needs.
     FreeMegabytes(u64),
     Link(LinkFault),
+    Lookups(LookupFault),
+    /// The node's name points to a new address, and the old one is silent.
+    Moved,
+    /// The node has swapped its address with the node that is this many ids further.
+    Swapped(u64),
 }
 
 /// The nodes of a fault, by their roles when it begins.
@@ -46,7 +52,7 @@ pub(super) enum Target {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Episode {
     target: Target,
-    fault: Fault,
+    pub(super) fault: Fault,
     pub(super) begins: Duration,
     /// None if it never ends.
     pub(super) lasts: Option<Duration>,
@@ -57,7 +63,8 @@ pub(super) struct Episode {
 impl Fault {
     fn draw(voters: u64) -> Self {
         let queue = ms(random_range(50..400));
-        match random_range(0..12) {
+        match random_range(0..14) {
+            12 | 13 => Self::draw_for_paths(voters),
             0 | 1 => Self::Crash,
             2 => Self::Frozen,
             3 => Self::Isolated,
@@ -74,6 +81,26 @@ impl Fault {
             _ if random_bool(0.5) => Self::Link(LinkFault::Lossy(random_range(0.1..0.25))),
             _ => Self::Link(LinkFault::Resetting(ms(random_range(200..600)))),
         }
+    }
+
+    /// A fault of names or packet sizes, or a crash, which makes nodes dial.
+    fn draw_for_paths(voters: u64) -> Self {
+        match random_range(0..8) {
+            0 => Self::Crash,
+            1 | 2 => Self::Lookups(LookupFault::Slow(ms(random_range(300..=5000)))),
+            3 => Self::Lookups(LookupFault::Failing),
+            4 => Self::Moved,
+            5 => Self::Swapped(random_range(1..voters)),
+            _ => Self::Link(LinkFault::MaxPacket(random_range(1200..=1400))),
+        }
+    }
+
+    pub(super) fn is_of_names(self) -> bool {
+        matches!(self, Self::Lookups(_) | Self::Moved | Self::Swapped(_))
+    }
+
+    pub(super) fn is_of_sizes(self) -> bool {
+        matches!(self, Self::Link(LinkFault::MaxPacket(_)))
     }
 
     /// A disk operation that has begun keeps its delay after the fault.
@@ -96,14 +123,19 @@ impl Episode {
     }
 
     /// Half of the faults meet the leader, so that one leader's fault often follows another's.
-    pub(super) fn draw(begins: Duration, voters: u64) -> Self {
-        let follower = Target::Follower(random_range(1..voters));
-        let target = if random_bool(0.5) { Target::Leader } else { follower };
-        let mut episode = Self::lasting(begins, target, Fault::draw(voters));
+    pub(super) fn draw(begins: Duration, voters: u64, only_paths: bool) -> Self {
+        let fault = if only_paths { Fault::draw_for_paths(voters) } else { Fault::draw(voters) };
+        let target = match fault {
+            // The nodes usually share their nameservers.
+            Fault::Lookups(_) if random_bool(0.7) => Target::All,
+            _ if random_bool(0.5) => Target::Leader,
+            _ => Target::Follower(random_range(1..voters)),
+        };
+        let mut episode = Self::lasting(begins, target, fault);
         if random_bool(0.7) {
             episode = episode.ending_after(ms(random_range(500..1000) << random_range(0..5)));
         }
-        if random_bool(0.25) {
+        if random_bool(0.25) && !matches!(fault, Fault::Moved | Fault::Swapped(_)) {
             let on = ms(random_range(200..3000));
             episode = episode.flapping(on, on + ms(random_range(500..7000)));
         }
@@ -116,7 +148,7 @@ impl Episode {
         match self.fault {
             Fault::SlowDisk { sync, reads } => sync <= SLOW_SYNC && reads.is_zero(),
             Fault::Frozen | Fault::Isolated | Fault::Cut(_) => stalls,
-            Fault::FreeMegabytes(_) => true,
+            Fault::FreeMegabytes(_) | Fault::Lookups(_) | Fault::Moved | Fault::Swapped(_) => true,
             Fault::Crash | Fault::Link(_) => false,
         }
     }
@@ -138,6 +170,8 @@ pub(super) struct Stage {
     bandwidth: Option<LinkFault>,
     begun: Vec<(u64, Episode)>,
     installed: Vec<(u64, Fault)>,
+    /// The nodes whose addresses have changed in the last tick.
+    moved: Vec<u64>,
     last_leader: u64,
     /// When another node was first seen leading.
     pub(super) leader_changes: Vec<Duration>,
@@ -154,6 +188,7 @@ impl Stage {
             bandwidth: bytes_per_second.map(thin),
             begun: Vec::new(),
             installed: Vec::new(),
+            moved: Vec::new(),
             leader_changes: Vec::new(),
             restarts: 0,
         };
@@ -201,6 +236,7 @@ impl Stage {
     pub(super) fn tick(&mut self) {
         let on = self.begun.iter().filter(|(_, it)| it.is_on(self.run.now, Duration::ZERO));
         let on: Vec<_> = on.map(|(id, episode)| (*id, episode.fault)).collect();
+        self.moved.clear();
         if on != self.installed {
             self.installed = on;
             self.install();
@@ -224,7 +260,8 @@ impl Stage {
         let ids = 1..=self.voters();
         let mut links: Vec<_> = ids.clone().filter_map(|id| Some((id, self.bandwidth?))).collect();
         let mut disks = BTreeMap::from_iter(ids.clone().map(|id| (id, [Duration::ZERO; 2])));
-        let mut free = BTreeMap::new();
+        let (mut free, mut lookups) = (BTreeMap::new(), Vec::new());
+        let mut hosts = BTreeMap::from_iter(ids.clone().map(|id| (id, id)));
         self.run.network.restore_cut_links();
         self.run.frozen.clear();
         for &(id, fault) in &self.installed {
@@ -238,8 +275,18 @@ impl Stage {
                 }
                 Fault::FreeMegabytes(megabytes) => drop(free.insert(id, megabytes << 20)),
                 Fault::Link(fault) => links.push((id, fault)),
+                Fault::Lookups(fault) => lookups.push((id, fault)),
+                Fault::Moved => drop(hosts.entry(id).and_modify(|host| *host += 10)),
+                Fault::Swapped(steps) => {
+                    let other = self.after(id, steps);
+                    let swapped = [(id, hosts[&other]), (other, hosts[&id])];
+                    hosts.extend(swapped);
+                }
             }
         }
+        self.run.network.names.set_faults(lookups);
+        self.moved = self.run.network.names.set_hosts(hosts);
+        self.run.network.disconnect(&self.moved);
         self.run.network.set_faults(links);
         for (id, [sync, reads]) in disks {
             let machine = &self.run.machines[&id];
@@ -261,7 +308,9 @@ impl Stage {
     pub(super) fn majorities(&self) -> Vec<BTreeSet<u64>> {
         let now = self.run.now;
         let on = self.begun.iter().filter(|(_, it)| it.is_on(now, it.fault.aftermath()));
-        self.majorities_with(&Vec::from_iter(on.copied()))
+        let mut majorities = self.majorities_with(&Vec::from_iter(on.copied()));
+        majorities.retain(|members| !self.moved.iter().any(|id| members.contains(id)));
+        majorities
     }
 
     fn majorities_with(&self, episodes: &[(u64, Episode)]) -> Vec<BTreeSet<u64>> {

@@ -106,10 +106,14 @@ pub(super) struct Load {
 
 impl Load {
     pub(super) fn new(ports: &Arc<Memory>, node: u64, work: Work) -> Arc<Self> {
+        Self::of(Caller::new(ports, node, "heavy"), work)
+    }
+
+    pub(super) fn of(caller: Caller, work: Work) -> Arc<Self> {
         let mut result = vec![0_u8; if let Work::Results(bytes) = work { bytes } else { 0 }];
         rand::fill(&mut result[..]);
         Arc::new(Self {
-            caller: Caller::new(ports, node, "heavy"),
+            caller,
             work,
             result: Arc::new(Payload::new(None, result, BTreeMap::new()).expect("it is small")),
             heartbeat: OnceCell::new(),
@@ -147,6 +151,13 @@ impl Load {
             }
         };
         join_all((0..workers).map(worker)).await;
+    }
+
+    /// Repeats a job until it succeeds.
+    pub(super) async fn finish_job(&self) {
+        while self.job().await.is_err() {
+            sleep(RETRY).await;
+        }
     }
 
     async fn job(&self) -> Result<(), Refusal> {

@@ -3,6 +3,9 @@
 //! whatever has happened before, and whatever happens to the other voters meanwhile.
 //!
 //! A run has two to five faults on three or five voters, and checks the bound every 50 ms.
+//!
+//! One run in four has only crashes and faults of names and packet sizes. There the bound also holds for
+//! a [`PinnedUser`] at each follower of that majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,8 +22,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
-use super::faults::{Episode, Stage, Target};
-use super::load::{Load, Work};
+use super::faults::{Episode, Fault, Stage, Target};
+use super::load::{Caller, Load, Work};
 use crate::gray::host::STEP;
 use crate::gray::{Run, SETTLE, acquire, config, ms};
 use crate::run::Report;
@@ -31,6 +34,8 @@ const INTERVAL: Duration = ms(400);
 const TAIL: Duration = ms(6000);
 /// If no call has taken longer, the heartbeats of a default lease have had enough time.
 const SHORT_OUTAGE: Duration = ms(10_000);
+/// The size of a pinned user's results: more than a packet, and more than a small forwarded request.
+const PINNED_RESULT: usize = 3000;
 
 /// The bound of `docs/operate/health.md`: ten of the longest election timeouts, and 5 s for the client
 /// to leave a silent node.
@@ -58,6 +63,7 @@ pub(super) struct Case {
     /// The bandwidth of a healthy node, in each direction. None if it has no limit.
     pub(super) bytes_per_second: Option<u32>,
     pub(super) load: Option<Background>,
+    pub(super) has_pinned_users: bool,
     /// In the order in which they begin.
     pub(super) episodes: Vec<Episode>,
 }
@@ -65,9 +71,9 @@ pub(super) struct Case {
 impl Case {
     pub(super) fn draw() -> Self {
         let voters = if random_bool(0.2) { 5 } else { 3 };
-        let mut begins = Duration::ZERO;
+        let (mut begins, only_paths) = (Duration::ZERO, random_bool(0.25));
         let mut episode = |_| {
-            let episode = Episode::draw(begins, voters);
+            let episode = Episode::draw(begins, voters, only_paths);
             begins += ms(random_range(0..6000));
             episode
         };
@@ -85,6 +91,7 @@ impl Case {
             has_caches: random_bool(0.4),
             bytes_per_second: random_bool(0.5).then(|| 1_000_000 << random_range(0..4)),
             load: random_bool(0.6).then_some(Background { work, per_second, lasts: begins }),
+            has_pinned_users: only_paths,
             episodes,
         }
     }
@@ -108,10 +115,14 @@ impl Case {
         let ends = self.episodes.iter().map(|it| it.begins + it.lasts.unwrap_or_default());
         let quiet = began + ends.max().unwrap_or_default() + TAIL;
         let mut episodes = self.episodes.iter().peekable();
-        let mut judge = Judge::new(bound(self.profile) * slack);
+        let mut judge = Judge::new(bound(self.profile) * slack, None);
+        let followers = (1..self.voters).filter(|_| self.has_pinned_users);
+        let followers = followers.flat_map(|steps| stage.nodes(Target::Follower(steps)));
+        let mut pinned =
+            Vec::from_iter(followers.map(|id| PinnedUser::start(&stage, id, quiet, judge.bound)));
         let mut stop = Some(stop);
         let mut wrong = Vec::new();
-        while !user.is_finished() && wrong.is_empty() {
+        while (!user.is_finished() || pinned.iter().any(PinnedUser::waits)) && wrong.is_empty() {
             while let Some(episode) = episodes.next_if(|it| began + it.begins <= stage.run.now) {
                 stage.begin(*episode);
             }
@@ -119,13 +130,17 @@ impl Case {
             stage.tick();
             let transfer = self.transfer_time(&stage, load.as_deref());
             wrong.extend(judge.check(&stage, open.oldest(), transfer).err());
+            wrong.extend(pinned.iter_mut().filter_map(|user| user.check(&stage, transfer).err()));
         }
         let lost = user.now_or_never().and_then(Result::ok).flatten();
         let lost = lost.filter(|_| judge.longest_call < SHORT_OUTAGE);
         wrong.extend(lost.map(|why| format!("recovery: a lease was lost: {why}")));
 
         let running = stage.run.machines.values().filter_map(|machine| machine.running());
+        let count = |is: fn(Fault) -> bool| self.episodes.iter().filter(|it| is(it.fault)).count();
         let seen = serde_json::json!({
+            "faults of names": count(Fault::is_of_names),
+            "faults of packet sizes": count(Fault::is_of_sizes),
             "episodes": self.episodes.len(),
             "flapping episodes": self.episodes.iter().filter(|it| it.flaps.is_some()).count(),
             "outages": judge.outages,
@@ -167,6 +182,8 @@ impl Case {
 
 struct Judge {
     bound: Duration,
+    /// Only the majorities with this node count.
+    node: Option<u64>,
     /// Since when each majority has been able to serve.
     majorities: BTreeMap<BTreeSet<u64>, Duration>,
     /// The longest transfer time since no call was delayed.
@@ -178,9 +195,10 @@ struct Judge {
 }
 
 impl Judge {
-    fn new(bound: Duration) -> Self {
+    fn new(bound: Duration, node: Option<u64>) -> Self {
         Self {
             bound,
+            node,
             majorities: BTreeMap::new(),
             transfer: Duration::ZERO,
             longest_call: Duration::ZERO,
@@ -198,7 +216,8 @@ impl Judge {
     ) -> Result<(), String> {
         let now = stage.run.now;
         let before = std::mem::take(&mut self.majorities);
-        for majority in stage.majorities() {
+        let counts = |majority: &BTreeSet<u64>| self.node.is_none_or(|id| majority.contains(&id));
+        for majority in stage.majorities().into_iter().filter(counts) {
             let since = before.get(&majority).copied().unwrap_or(now);
             self.majorities.insert(majority, since);
         }
@@ -229,6 +248,43 @@ struct OpenCalls(Arc<Mutex<Vec<Duration>>>);
 impl OpenCalls {
     fn oldest(&self) -> Option<Duration> {
         self.0.lock().first().copied()
+    }
+}
+
+/// Stores results through one node, like a caller behind a proxy. It begins after the first fault, so
+/// that the node has not forwarded such a result before.
+struct PinnedUser {
+    node: u64,
+    open: OpenCalls,
+    judge: Judge,
+}
+
+impl PinnedUser {
+    /// The user begins no job after `quiet`.
+    fn start(stage: &Stage, node: u64, quiet: Duration, bound: Duration) -> Self {
+        let caller = Caller::new(&stage.run.network.ports, node, "pinned");
+        let load = Load::of(caller, Work::Results(PINNED_RESULT));
+        let (open, origin) = (OpenCalls::default(), stage.run.clients.origin);
+        let calls = open.clone();
+        stage.run.clients.runtime.spawn(async move {
+            while origin.elapsed() < quiet {
+                sleep(INTERVAL * 2).await;
+                calls.0.lock().push(origin.elapsed());
+                load.finish_job().await;
+                calls.0.lock().clear();
+            }
+        });
+        Self { node, open, judge: Judge::new(bound, Some(node)) }
+    }
+
+    /// Whether it has an open job that must succeed.
+    fn waits(&self) -> bool {
+        self.open.oldest().is_some() && !self.judge.majorities.is_empty()
+    }
+
+    fn check(&mut self, stage: &Stage, transfer: Duration) -> Result<(), String> {
+        let checked = self.judge.check(stage, self.open.oldest(), transfer);
+        checked.map_err(|why| format!("{why}, to store a result through node {}", self.node))
     }
 }
 
