@@ -36,9 +36,13 @@ jobs:
       - run: rustup toolchain install
       - run: .ci/run ${{ github.ref_type == 'tag' && '--full' || '' }}
 
+  advisories:
+    if: github.ref_type == 'tag'
+    uses: ./.github/workflows/advisories.yml
+
   build:
     if: github.ref_type == 'tag'
-    needs: ci
+    needs: [ci, advisories]
     strategy:
       fail-fast: false
       matrix:
@@ -82,7 +86,7 @@ jobs:
       - run: scripts/package/merge target/artifacts target/builds/*
       - run: scripts/package/check-server target/artifacts
 
-  # The only job that may write. It builds nothing, and runs none of the packages.
+  # Only this job and the next may write. They compile nothing, and run none of the packages.
   release:
     needs: check
     runs-on: ubuntu-24.04
@@ -101,3 +105,23 @@ jobs:
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
+
+  registry:
+    needs: release
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      contents: read
+      packages: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          path: target/builds
+      - run: scripts/package/merge target/artifacts target/builds/*
+      - run: scripts/package/push "ghcr.io/$GITHUB_REPOSITORY" target/artifacts
+        env:
+          REGISTRY_USER: ${{ github.actor }}
+          REGISTRY_PASSWORD: ${{ github.token }}
