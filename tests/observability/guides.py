@@ -14,11 +14,10 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
 from flask import Flask
 from sqlalchemy import text
 
-from tenure import FingerprintMismatch, Replay, Unsure, portable_fingerprint, receipts
+from tenure import Client, FingerprintMismatch, Replay, Unsure, portable_fingerprint, receipts
 
 Run = Callable[..., Any]
 
@@ -92,37 +91,19 @@ def queues(run: Run) -> None:
         page.handle({"id": key})
     with page.engine.connect() as db:
         assert db.scalar(text("SELECT count(*) FROM invoices")) == 2
-    kafka(page)
     dead_letters(page)
     outbox(page)
 
 
-def kafka(page: Any) -> None:
-    producer = Producer({"test.mock.num.brokers": 1})
-    for order in ("order-1", "order-1", "order-2"):
-        producer.produce("orders", key="ada", value=json.dumps({"id": order}))
-    producer.flush()
-    [broker] = producer.list_topics().brokers.values()
-    address = f"{broker.host}:{broker.port}"
-    consumer = Consumer(
-        {"bootstrap.servers": address, "group.id": "a", "enable.auto.commit": False}
-    )
-    partitions = producer.list_topics().topics["orders"].partitions
-    consumer.assign([TopicPartition("orders", number, 0) for number in partitions])
-    messages = consumer.consume(3)
-    page.pack = Mock(side_effect=[None, ConnectionError])
-    assert page.process(consumer, messages) == messages[2:]
-    [committed] = consumer.committed([TopicPartition("orders", messages[0].partition())])
-    assert (page.pack.call_count, committed.offset) == (2, 2)
-    consumer.close()
-
-
 def dead_letters(page: Any) -> None:
     page.resize, page.dead_letter = Mock(side_effect=SystemExit("out of memory")), Mock()
+    deliver = partial(
+        page.client.consume, "images", "huge", lambda: page.make_thumbnail("huge.png")
+    )
     for _ in range(4):  # the first run and three takeovers
         with pytest.raises(SystemExit):
-            page.make_thumbnail("huge.png")
-    assert page.make_thumbnail("huge.png") == "dead-lettered"
+            deliver()
+    assert deliver().ran
     page.dead_letter.assert_called_once_with("huge.png")
 
 
@@ -194,6 +175,11 @@ def middleware(run: Run) -> None:
     assert [post().status_code for _ in range(3)] == [500, 201, 201]
 
 
+def existing_application(run: Run) -> None:
+    """The Python client's tests use these recipes."""
+    assert run(app=Flask("shop"), client=Client("localhost:1")).declining is False
+
+
 def receipts_guide(run: Run) -> None:
     page = run()
     execute(page, "CREATE TABLE credits (cents integer)")
@@ -239,7 +225,8 @@ def agents(run: Run) -> None:
 
 
 GUIDES = (agents, locks, middleware, migrate, payments, queues, webhooks)
-CHECKS = {check.__name__: check for check in GUIDES} | {"receipts": receipts_guide}
+CHECKS = {check.__name__: check for check in GUIDES}
+CHECKS |= {"receipts": receipts_guide, "existing-application": existing_application}
 
 if __name__ == "__main__":
     CHECKS[sys.argv[1]](partial(run_page, sys.argv[2]))

@@ -70,6 +70,9 @@ def check_transcript(cluster, transcript, stderr=None):
 @pytest.mark.parametrize(("page", "dialect"), list(cases()))
 def test_the_snippets_run(dev, page, dialect):
     text = page.read_text()
+    if page.name == "queues.md":
+        # tests/queues runs these, because they need brokers.
+        text = re.sub(r"(?ms)^## Recipes$.*?(?=^## )", "", text)
     nodes = 3 if any(node != "1" for _, node in ADDRESS.findall(text)) else 1
     cluster = dev(f"--nodes={nodes}", PYTHONPATH=str(ROOT / "clients/python/src"))
     # The reader's cluster is not new, so an example must not assume its tokens.

@@ -5,21 +5,22 @@ Set TENURE_ENDPOINTS, and run ``dramatiq dramatiq_receipts``.
 
 import dramatiq
 
-from tenure import Client, NotRecorded
+from tenure import Client, RetryLater
 
 client = Client()
 
 
-def deliver(order: str) -> str:
+def deliver(order: str) -> None:
     """The effect. Give ``receipts/ORDER`` to the provider as its idempotency key, because a worker
     may die between the effect and its record."""
     print("sending the receipt of", order)
-    return f"sent {order}"
 
 
-# Dramatiq retries after any error. That is right for AlreadyInProgress, because the holder may
-# still die. After NotRecorded the effect has happened, and a retry could repeat it.
-@dramatiq.actor(min_backoff=500, max_backoff=60_000, max_retries=100, throws=(NotRecorded,))
+@dramatiq.actor
 def send_receipt(order: str) -> None:
-    # The key is the order. The message's id would differ when a producer sends it twice.
-    client.once("receipts", order, lambda: deliver(order))
+    try:
+        # The key is the order. The message's id would differ when a producer sends it twice.
+        client.consume("receipts", order, lambda: deliver(order), wait=5)
+    except RetryLater as later:
+        # Unlike dramatiq.Retry, a new message does not count toward max_retries.
+        send_receipt.send_with_options(args=(order,), delay=round(later.delay * 1000))

@@ -1,4 +1,4 @@
-"""A Kafka consumer that packs each order once, however often its event is sent or delivered.
+"""A Kafka batch consumer that packs each order once, however often its event is delivered.
 
 Set TENURE_ENDPOINTS, and run ``python kafka_orders.py BROKER``.
 """
@@ -7,14 +7,27 @@ from __future__ import annotations
 
 import json
 import logging
+import signal
 import sys
-import time
+import threading
+from collections import Counter
 
-from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
-from tenure import Client, Failed, Ran
+from tenure import (
+    Client,
+    Failed,
+    FingerprintMismatch,
+    InvalidArgument,
+    Ran,
+    TenureError,
+    portable_fingerprint,
+)
 
 DAY = 24 * 3600
+MAX_FAILURES = 3
+
+failures: Counter[tuple[object, ...]] = Counter()
 
 
 def pack(message: Message) -> None:
@@ -27,26 +40,59 @@ def order_of(message: Message) -> str:
     return str(json.loads(message.value() or b"")["id"])
 
 
-def poll(consumer: Consumer, client: Client) -> bool:
+def fingerprint_of(message: Message) -> str:
+    return portable_fingerprint(json.loads(message.value() or b""))
+
+
+def is_hopeless(message: Message, outcome: object) -> bool:
+    """Whether another delivery cannot help. Tenure's own trouble never counts as a failure."""
+    if not isinstance(outcome, Failed) or isinstance(outcome, Ran):
+        return False
+    error = outcome.error
+    logging.warning("an order is not packed: %r", error)
+    if isinstance(error, TenureError):
+        is_bad_key = isinstance(error, InvalidArgument) and error.field == "key"
+        return is_bad_key or isinstance(error, FingerprintMismatch)
+    place = message.topic(), message.partition(), message.offset()
+    failures[place] += 1
+    return failures[place] >= MAX_FAILURES
+
+
+def dead_letter(producer: Producer, message: Message) -> None:
+    def check(error: KafkaError | None, _: Message) -> None:
+        if error:
+            raise KafkaException(error)
+
+    producer.produce("orders-dead", message.value(), message.key(), on_delivery=check)
+    producer.flush()
+
+
+def poll(consumer: Consumer, producer: Producer, client: Client) -> bool:
     """Handles the messages of one poll. Returns whether all of them are done."""
     partitions: dict[tuple[str, int], list[Message]] = {}
     for message in consumer.consume(500, timeout=0.2):
         if message.error():
-            raise KafkaException(message.error())
-        partitions.setdefault((message.topic() or "", message.partition() or 0), []).append(message)
+            logging.warning("Kafka: %s", message.error())
+        else:
+            place = message.topic() or "", message.partition() or 0
+            partitions.setdefault(place, []).append(message)
     all_done = True
     for (topic, partition), messages in partitions.items():
-        outcomes = client.once_many("packing", messages, order_of, pack, ttl=7 * DAY)
-        if outcomes.committable:
-            consumer.commit(message=messages[outcomes.committable - 1], asynchronous=False)
-        if outcomes.committable < len(messages):
+        outcomes = client.once_many(
+            "packing", messages, order_of, pack, fingerprint=fingerprint_of, ttl=7 * DAY
+        )
+        done = outcomes.committable
+        if done < len(messages) and is_hopeless(messages[done], outcomes[done]):
+            dead_letter(producer, messages[done])
+            done += 1
+        for message in messages[:done]:
+            failures.pop((topic, partition, message.offset()), None)
+        if done:
+            consumer.commit(message=messages[done - 1])
+        if done < len(messages):
             # Read the rest again. What is done among it is replayed.
-            offset = messages[outcomes.committable].offset() or 0
-            consumer.seek(TopicPartition(topic, partition, offset))
+            consumer.seek(TopicPartition(topic, partition, messages[done].offset() or 0))
             all_done = False
-        for outcome in outcomes:
-            if isinstance(outcome, Failed) and not isinstance(outcome, Ran):
-                logging.warning("an order is not packed: %r", outcome.error)
     return all_done
 
 
@@ -63,9 +109,16 @@ def subscribe(broker: str) -> Consumer:
     return consumer
 
 
+def main(broker: str) -> None:
+    stopping = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+    consumer, producer = subscribe(broker), Producer({"bootstrap.servers": broker})
+    with Client() as client:
+        while not stopping.is_set():
+            if not poll(consumer, producer, client):
+                stopping.wait(1)
+    consumer.close()
+
+
 if __name__ == "__main__":
-    with Client() as tenure:
-        orders = subscribe(sys.argv[1])
-        while True:
-            if not poll(orders, tenure):
-                time.sleep(1)
+    main(sys.argv[1])

@@ -1,4 +1,7 @@
-"""Tests of the examples for Celery, Dramatiq and Kafka, with their brokers in memory."""
+"""Tests of the examples for Celery, Dramatiq and Kafka, with their brokers in memory.
+
+tests/queues has real brokers.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,6 @@ from typing import Any, Callable
 import dramatiq
 import pytest
 from celery.contrib.testing.worker import start_worker
-from celery.exceptions import Reject
 from confluent_kafka import Producer, TopicPartition
 from dramatiq.brokers.stub import StubBroker
 
@@ -61,23 +63,8 @@ def test_celery(deliveries: Any, capsys: pytest.CaptureFixture[str]) -> None:
     with example["client"], start_worker(example["app"], perform_ping_check=False):
         sent = deliveries(example["send_receipt"].delay)
         wait_for(lambda: all(one.ready() for one in sent), "all tasks have ended")
-        assert [one.result for one in sent] == ["sent a"] * 3 + ["sent b"]
+        assert all(one.successful() for one in sent)
     assert receipts(capsys) == ["a", "b"]
-
-
-def test_celery_rejects_a_message_after_three_takeovers(
-    tenure_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def die(_: str) -> str:
-        raise SystemExit
-
-    monkeypatch.setenv("TENURE_ENDPOINTS", tenure_cluster.endpoints[0])
-    example = runpy.run_path(str(EXAMPLES / "celery_receipts.py"))
-    example["deliver_unless_poisonous"].__globals__["deliver"] = die
-    with example["client"]:
-        for error in [SystemExit] * 4 + [Reject] * 2:
-            with pytest.raises(error):
-                example["send_receipt"]("a")
 
 
 def test_dramatiq(deliveries: Any, capsys: pytest.CaptureFixture[str]) -> None:
@@ -147,8 +134,10 @@ def test_kafka(tenure_cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> N
 
     with tenure_cluster.client() as client, contextlib.closing(consumer):
         client.acquire("packing", "b", lease=600)
-        wait_for(lambda: not example["poll"](consumer, client), "an order is in progress")
-        assert committed() == 2
+        wait_for(lambda: not example["poll"](consumer, producer, client), "an order is in progress")
+        wait_for(lambda: committed() == 2, "the orders before it are committed")
         tenure_cluster.advance(601)
-        wait_for(lambda: example["poll"](consumer, client) and committed() == 4, "all are done")
+        wait_for(
+            lambda: example["poll"](consumer, producer, client) and committed() == 4, "all are done"
+        )
     assert sorted(re.findall("packing (.)", capsys.readouterr().out)) == ["a", "b", "c"]
