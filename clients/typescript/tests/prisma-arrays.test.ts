@@ -18,12 +18,16 @@ const all = (tx: Models, ...queries: unknown[]) => tx.$transaction<unknown[]>(qu
 const create = (tx: Models, key: string) => tx.item.create({ data: { key } });
 
 /** Runs a keyed request whose handler does `work`, and then responds with `status`. */
-async function request(status: number, work: (tx: Models, key: string) => Promise<unknown>) {
+async function request(
+  status: number,
+  work: (tx: Models, key: string) => Promise<unknown>,
+  receipt = db,
+) {
   const [key, warnings] = [newAttempt(), [] as string[]];
   const log = { warn: (text: string) => warnings.push(text) };
-  const wrap = idempotency(new Node().client(), "shop", () => "ada", { receipt: db, log });
+  const wrap = idempotency(new Node().client(), "shop", () => "ada", { receipt, log });
   const route = wrap(async (given) =>
-    Response.json(await work(transactionOf(given, db), key), { status }),
+    Response.json(await work(transactionOf(given, receipt), key), { status }),
   );
   const headers = { "idempotency-key": key };
   const response = await route(new Request("http://shop/", { method: "POST", headers }));
@@ -60,6 +64,18 @@ test("arrays work side by side, when empty, and inside the callback form", async
       tx.$transaction((inner) => all(inner, create(inner, key), create(tx, key))),
     );
   assert.deepEqual([(await request(201, work)).rows, (await request(500, work)).rows], [4, 0]);
+});
+
+test("a method of a client extension can use an array", async () => {
+  async function createTwo(this: Models, key: string) {
+    return all(this, create(this, key), create(this, key));
+  }
+  const extensible = prisma as unknown as { $extends(extension: object): typeof prisma };
+  const extended = prismaAdapter(extensible.$extends({ client: { createTwo } }));
+  const work = (tx: Models, key: string) =>
+    (tx as Models & { createTwo: typeof createTwo }).createTwo(key);
+  assert.equal((await request(201, work, extended)).rows, 2);
+  assert.equal((await request(500, work, extended)).rows, 0);
 });
 
 test("without a key, an array rolls back with withTransaction", async () => {

@@ -16,6 +16,8 @@ class Span {
   /** Why the span must not commit. */
   failure: ReceiptError | undefined;
   readonly pending = new Set<Promise<unknown>>();
+  /** Those of `pending` that are no queries themselves, and may wait for a savepoint. */
+  readonly helpers = new WeakSet<Promise<unknown>>();
   queries = 0;
   /** The savepoints that are open or waiting. They run in turn. */
   savepoints = 0;
@@ -164,8 +166,8 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     return watched;
   }
 
-  /** Makes the end of the body wait for a query that is in flight. */
-  async watch<T>(query: PromiseLike<T>): Promise<T> {
+  /** Makes the end of the body wait for a query that is in flight, or a helper that sends some. */
+  async watch<T>(query: PromiseLike<T>, isHelper = false): Promise<T> {
     const { span } = this;
     const watched = Promise.resolve(query).catch(async (error: unknown) => {
       if (span.phase !== "running") {
@@ -177,6 +179,9 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
       throw error;
     });
     span.pending.add(watched);
+    if (isHelper) {
+      span.helpers.add(watched);
+    }
     return watched.finally(() => span.pending.delete(watched));
   }
 
@@ -267,7 +272,7 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     const send = (verb: string) => this.#send(verb, span);
     // This counts the two statements that set the savepoint and roll it back.
     const expected = countOuter() + 2;
-    await Promise.allSettled(parent.pending);
+    await Promise.allSettled([...parent.pending].filter((one) => !parent.helpers.has(one)));
     await send("SAVEPOINT");
     try {
       const around = (spans.current ?? []).filter(({ hasEnded }) => !hasEnded);
@@ -306,8 +311,11 @@ function maySend(name: string | symbol): boolean {
     : name !== Symbol.toPrimitive && name !== Symbol.for("nodejs.util.inspect.custom");
 }
 
-/** The guard for any library: the methods of `tx` that may send a query throw once the body has ended. */
-export function guardMethods<Tx>(tx: Tx, lifetime: Lifetime): Tx {
+/**
+ * The guard for any library: the methods of `tx` that may send a query throw once the body has ended.
+ * With `areHelpers`, another guard inside `tx` sees each of their queries.
+ */
+export function guardMethods<Tx>(tx: Tx, lifetime: Lifetime, areHelpers = false): Tx {
   const guard = (target: object, owner?: object, isChecked = true): object =>
     new Proxy(target, {
       get: (_, name) => {
@@ -330,7 +338,7 @@ export function guardMethods<Tx>(tx: Tx, lifetime: Lifetime): Tx {
         const result: unknown = Reflect.apply(target as () => unknown, owner ?? self, given);
         // A callback is the program's own code, which a rollback must not wait for.
         const isQuery = isPlainPromise(result) && given.every((one) => typeof one !== "function");
-        return isQuery ? lifetime.watch(result) : result;
+        return isQuery ? lifetime.watch(result, areHelpers) : result;
       },
     });
   return Object(tx) === tx ? (guard(tx as object) as Tx) : tx;

@@ -10,7 +10,8 @@ const guards = new WeakMap<object, QueryGuard>();
 
 export function guardPrisma<Tx extends object>(tx: Tx, guard: QueryGuard): Tx {
   if (guard instanceof Lifetime) {
-    guard.requestHandle = (handle) => requestHandle(handle as object, guard);
+    // A savepoint waits for the queries in flight, but must not for the method that sets it.
+    guard.requestHandle = (handle) => guardMethods(handle, guard, true);
   }
   return new Proxy(tx, {
     get: (_, name) => {
@@ -23,18 +24,6 @@ export function guardPrisma<Tx extends object>(tx: Tx, guard: QueryGuard): Tx {
       return isModel
         ? new Proxy(value, { get: (model, method) => member(model, method, guard) })
         : member(tx, name, guard);
-    },
-  });
-}
-
-/** `$transaction` must not count as a query in flight, because its savepoint waits for those. */
-function requestHandle(tx: object, lifetime: Lifetime): object {
-  return new Proxy(guardMethods(tx, lifetime), {
-    get: (checked, name): unknown => {
-      const method: unknown = name === "$transaction" && Reflect.get(tx, name);
-      return typeof method === "function"
-        ? (...given: unknown[]) => (lifetime.check(), (method as Method)(...given))
-        : Reflect.get(checked, name);
     },
   });
 }
