@@ -28,14 +28,22 @@ final class UnprotectedListeners {
 
   static void warnOfAsyncMethods(ListableBeanFactory beans) {
     for (String name : beans.getBeanNamesForType(Object.class, false, false)) {
-      Class<?> bean = beans.getType(name, false);
-      if (bean != null && !bean.getName().startsWith("org.springframework.")) {
-        Class<?> type = ClassUtils.getUserClass(bean);
-        for (Method method : asyncListeners(type)) {
-          warn(
-              "the void @Async listener " + ClassUtils.getQualifiedMethodName(method, type),
-              ", or return a CompletableFuture");
-        }
+      try {
+        warnOfAsyncMethods(beans.getType(name, false));
+      } catch (RuntimeException | LinkageError unreadable) {
+        // Spring never reads some beans' methods, which may name classes of an absent library.
+        LOG.debug("cannot look for @Async listeners in the bean " + name, unreadable);
+      }
+    }
+  }
+
+  private static void warnOfAsyncMethods(Class<?> bean) {
+    if (bean != null && !bean.getName().startsWith("org.springframework.")) {
+      Class<?> type = ClassUtils.getUserClass(bean);
+      for (Method method : asyncListeners(type)) {
+        warn(
+            "the void @Async listener " + ClassUtils.getQualifiedMethodName(method, type),
+            ", or return a CompletableFuture");
       }
     }
   }

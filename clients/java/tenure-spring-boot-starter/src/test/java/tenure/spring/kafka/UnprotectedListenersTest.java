@@ -1,7 +1,9 @@
 package tenure.spring.kafka;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import com.zaxxer.hikari.metrics.dropwizard.CodahaleMetricsTrackerFactory;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.Test;
@@ -12,6 +14,7 @@ import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Lazy;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.config.ShareKafkaListenerContainerFactory;
 import org.springframework.kafka.core.DefaultShareConsumerFactory;
@@ -66,5 +69,25 @@ final class UnprotectedListenersTest {
     assertThat(log.getAll().lines().filter(line -> line.contains("use Tenure.consume")))
         .map(line -> line.replaceAll(".*[ $](\\S+ \\S+|\\S+\\.\\S+) gets no redelivery.*", "$1"))
         .containsExactlyInAnyOrder("consumer shared", "Methods.annotated", "WholeClass.inherited");
+  }
+
+  static class Optionals {
+    @Bean
+    @Lazy
+    static CodahaleMetricsTrackerFactory metrics() {
+      throw new AssertionError("the bean is never used");
+    }
+  }
+
+  @Test
+  void aLazyBeanMayNameAClassOfAnAbsentLibrary() {
+    assertThatThrownBy(CodahaleMetricsTrackerFactory.class::getDeclaredMethods)
+        .isInstanceOf(NoClassDefFoundError.class);
+    new ApplicationContextRunner()
+        .withConfiguration(
+            AutoConfigurations.of(TenureAutoConfiguration.class, KafkaAutoConfiguration.class))
+        .withUserConfiguration(WholeClass.class, Optionals.class)
+        .withPropertyValues("tenure.endpoints=127.0.0.1:1")
+        .run(context -> assertThat(context).hasNotFailed());
   }
 }
