@@ -17,24 +17,43 @@ import { type IdempotencyOptions, idempotency, reportErrors } from "tenure/expre
 import { withTransaction } from "tenure/receipts";
 
 /** Step 1: a retry gets the stored response. A crash just after a commit can still repeat a write. */
-export const PLAIN: IdempotencyOptions<Request> = {
+export const PLAIN: IdempotencyOptions<unknown> = {
   optional: true, // today's clients send no key
   allowAnonymous: true, // a request without a valid token gets the application's own 401
   exclude: ["/auth/*", "/graphql"], // routes that issue credentials, and see graphql.ts
 };
 
 /** Step 2: writes commit with the response. A keyed request holds a connection while its handler runs. */
-export function withReceipts(pool: pg.Pool): IdempotencyOptions<Request> {
+export function withReceipts(pool: pg.Pool): IdempotencyOptions<unknown> {
   return { ...PLAIN, receipt: pool, rollbackOnError: true };
 }
 
 /** The verified user, by IDs that never change. The tenant is part of it, because a header selects it. */
-export async function principalOf(pool: pg.Pool, request: Request): Promise<string | undefined> {
+export async function findPrincipal(
+  pool: pg.Pool,
+  header: (name: string) => string | null | undefined,
+): Promise<string | undefined> {
   const { rows } = await pool.query<{ principal: string }>(
     "SELECT tenant_id || ':' || user_id AS principal FROM sessions WHERE token = $1 AND tenant_id = $2",
-    [request.get("authorization")?.replace("Bearer ", ""), request.get("x-tenant")],
+    [header("authorization")?.replace("Bearer ", ""), header("x-tenant")],
   );
   return rows[0]?.principal;
+}
+
+/** `pool` must be the same object as the option `receipt`, or these writes commit by themselves. */
+export function createOrder(pool: pg.Pool, owner: string, body: unknown): Promise<unknown> {
+  const { cents } = body as { cents: number };
+  return withTransaction(pool, async (tx: pg.PoolClient) => {
+    const insert = "INSERT INTO orders (owner, cents) VALUES ($1, $2) RETURNING id";
+    const [created] = (await tx.query<{ id: number }>(insert, [owner, cents])).rows;
+    // A task in the same transaction cannot start before the commit, or survive a rollback.
+    await tx.query("INSERT INTO outbox (order_id) VALUES ($1)", [created?.id]);
+    return created;
+  });
+}
+
+export function principalOf(pool: pg.Pool, request: Request): Promise<string | undefined> {
+  return findPrincipal(pool, (name) => request.get(name));
 }
 
 export function routes(pool: pg.Pool): Router {
@@ -44,15 +63,7 @@ export function routes(pool: pg.Pool): Router {
       response.sendStatus(401);
       return;
     }
-    const { cents } = request.body as { cents: number };
-    const order = await withTransaction(pool, async (tx: pg.PoolClient) => {
-      const insert = "INSERT INTO orders (owner, cents) VALUES ($1, $2) RETURNING id";
-      const [created] = (await tx.query<{ id: number }>(insert, [owner, cents])).rows;
-      // A task in the same transaction cannot start before the commit, or survive a rollback.
-      await tx.query("INSERT INTO outbox (order_id) VALUES ($1)", [created?.id]);
-      return created;
-    });
-    response.status(201).json(order);
+    response.status(201).json(await createOrder(pool, owner, request.body));
   });
 }
 
