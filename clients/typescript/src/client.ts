@@ -163,6 +163,9 @@ export class Client implements AsyncDisposable {
    * `fn` has returned, it never runs again in this call, and a failure to record that is no error:
    * see {@link Consumed.recorded}. So an `fn` that stops early must throw. Begin and end each
    * transaction inside `fn`.
+   *
+   * A nested call for the same record throws `InvalidArgument`. But inside a `once` that began before
+   * the client's first `consume`, it may wait for itself until `waitMs` has passed.
    */
   async consume(
     scope: string,

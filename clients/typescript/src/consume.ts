@@ -71,6 +71,11 @@ export class Consumers {
   /** The leases of the `consume` actions around the running code. */
   readonly #around = new Context<readonly Lease[]>();
   readonly #loggedAt = new Map<string, number>();
+  /**
+   * The waits in each scope since its last lease or duplicate. Consumers loop over a short `waitMs`,
+   * so no single call waits for a minute.
+   */
+  readonly #stalls = new Map<string, { since: number; latest: number }>();
 
   constructor(
     readonly cluster: Cluster,
@@ -116,16 +121,21 @@ export class Consumers {
     this.#closing.abort(new Unavailable("the client was closed while this call waited"));
   }
 
+  noteProgress(scope: string): void {
+    this.#stalls.delete(scope);
+  }
+
   /** Logs what needs a person at once, and what normally passes only after a minute. */
   logWait(scope: string, cause: TenureError, waitedMs: number): void {
     const passes =
       isHeld(cause) ||
       cause instanceof LeaseLost ||
       (isOutage(cause) && !(cause instanceof StorageFull));
-    if (passes && waitedMs < LOG_INTERVAL_MS) {
+    const time = performance.now();
+    const stalledMs = this.#noteStall(scope, time);
+    if (passes && Math.max(waitedMs, stalledMs) < LOG_INTERVAL_MS) {
       return;
     }
-    const time = performance.now();
     for (const [logged, at] of this.#loggedAt) {
       if (time - at >= LOG_INTERVAL_MS) {
         this.#loggedAt.delete(logged);
@@ -135,6 +145,18 @@ export class Consumers {
       this.#loggedAt.set(scope, time);
       this.cluster.log.warn(`a message in ${scope} is waiting: ${String(cause)}`);
     }
+  }
+
+  /** Returns how long the scope has been stalled. */
+  #noteStall(scope: string, time: number): number {
+    for (const [stalled, { latest }] of this.#stalls) {
+      if (time - latest >= LOG_INTERVAL_MS) {
+        this.#stalls.delete(stalled);
+      }
+    }
+    const since = this.#stalls.get(scope)?.since ?? time;
+    this.#stalls.set(scope, { since, latest: time });
+    return time - since;
   }
 }
 
@@ -198,6 +220,7 @@ class Consumption {
     const { dispose, signal } = anyOf(this.options.signal, closing.signal);
     try {
       const lease = await this.#acquire(signal).finally(closing.dispose);
+      this.consumers.noteProgress(this.scope);
       if (lease === undefined) {
         this.#cluster.happened("replayed", this.scope);
         return false;

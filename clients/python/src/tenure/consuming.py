@@ -58,6 +58,9 @@ LOG_INTERVAL = 60.0
 """The minimum time between two warnings about the waits in one scope, in seconds."""
 
 _logged_at: WeakKeyDictionary[Keeper, dict[str, float]] = WeakKeyDictionary()
+_stalls: WeakKeyDictionary[Keeper, dict[str, tuple[float, float]]] = WeakKeyDictionary()
+"""For each scope, the start and the latest time of the waits since its last lease or duplicate.
+Consumers loop over a short ``wait``, so no single call waits for a minute."""
 
 
 @dataclass(frozen=True)
@@ -112,6 +115,7 @@ class Consumption:
         finally:
             if self._wait > 0:
                 self._cluster.happened("waited", self._name[0], clock.monotonic() - began)
+        _stalls.get(self._keeper, {}).pop(self._name[0], None)
         watch.acquired(answer)
         if isinstance(answer, Replay):
             self._cluster.happened("replayed", self._name[0])
@@ -256,7 +260,11 @@ class Consumption:
     def _log_wait(self, cause: TenureError) -> None:
         now, scope = clock.monotonic(), self._name[0]
         is_outage = isinstance(cause, (Unavailable, OutcomeUnknown)) and not cause._throttled
-        if (is_outage or _is_held(cause)) and now - self._began < LOG_INTERVAL:
+        stalls = _stalls.get(self._keeper, {}).copy()
+        stalls = {name: it for name, it in stalls.items() if now - it[1] < LOG_INTERVAL}
+        since = stalls[scope][0] if scope in stalls else now
+        _stalls[self._keeper] = {**stalls, scope: (since, now)}
+        if (is_outage or _is_held(cause)) and now - min(since, self._began) < LOG_INTERVAL:
             return
         logged = _logged_at.get(self._keeper, {})
         recent = {name: at for name, at in logged.items() if now - at < LOG_INTERVAL}

@@ -1,0 +1,55 @@
+"""The warning about a wait that spans many short calls of ``consume``, as in the recipes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from types import SimpleNamespace
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tenure import Client, RetryLater, clock
+
+if TYPE_CHECKING:
+    from tenure.testing import Cluster
+
+WaitAt = Callable[..., int]
+
+
+@pytest.fixture
+def client(tenure_cluster: Cluster) -> Iterator[Client]:
+    with tenure_cluster.client() as client:
+        client.acquire("s", "held", lease=600)
+        yield client
+
+
+@pytest.fixture
+def wait_at(
+    client: Client, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> WaitAt:
+    """Meets the held key at each of the times. Returns the number of warnings so far."""
+    time = SimpleNamespace(now=clock.now)
+    monkeypatch.setattr("tenure.consuming.clock", time)
+
+    def wait(*times: float) -> int:
+        for at in times:
+            time.monotonic = lambda at=at: at
+            with pytest.raises(RetryLater):
+                client.consume("s", "held", print, wait=0)
+        return caplog.text.count("a message in s is waiting")
+
+    return wait
+
+
+def test_short_waits_add_up_to_a_warning_per_minute(wait_at: WaitAt) -> None:
+    assert [wait_at(0, 40), wait_at(80), wait_at(120), wait_at(160)] == [0, 1, 1, 2]
+
+
+def test_waits_that_are_far_apart_do_not_add_up(wait_at: WaitAt) -> None:
+    assert wait_at(0, 100, 200) == 0
+
+
+def test_a_scope_that_makes_progress_is_not_logged(client: Client, wait_at: WaitAt) -> None:
+    wait_at(0, 40)
+    client.consume("s", "other", print)
+    assert wait_at(80) == 0

@@ -1,0 +1,44 @@
+/** The warning about a wait that spans many short calls of `consume`, as in the recipes. */
+
+import assert from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+
+import { RetryLater } from "../src/index.js";
+import { IN_PROGRESS, Node, respond } from "./scripted.js";
+
+const nothing = () => undefined;
+
+function consumer(t: TestContext) {
+  const node = new Node();
+  const warnings: string[] = [];
+  const client = node.client({ log: { info: nothing, warn: (text) => warnings.push(text) } });
+  let nowMs = 0;
+  t.mock.method(performance, "now", () => nowMs);
+  /** Meets a held key at each of the times. Returns the number of warnings so far. */
+  const waitAt = async (...seconds: number[]) => {
+    for (const at of seconds) {
+      nowMs = at * 1000;
+      node.steps.push(respond(409, IN_PROGRESS));
+      await assert.rejects(client.consume("s", "held", nothing, { waitMs: 0 }), RetryLater);
+    }
+    return warnings.length;
+  };
+  return { client, waitAt };
+}
+
+test("short waits add up to a warning per minute", async (t) => {
+  const { waitAt } = consumer(t);
+  const counts = [await waitAt(0, 40), await waitAt(80), await waitAt(120), await waitAt(160)];
+  assert.deepEqual(counts, [0, 1, 1, 2]);
+});
+
+test("waits that are far apart do not add up", async (t) => {
+  assert.equal(await consumer(t).waitAt(0, 100, 200), 0);
+});
+
+test("a scope that makes progress is not logged", async (t) => {
+  const { client, waitAt } = consumer(t);
+  await waitAt(0, 40);
+  await client.consume("s", "other", nothing);
+  assert.equal(await waitAt(80), 0);
+});
