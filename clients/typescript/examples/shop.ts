@@ -17,14 +17,14 @@ import { type IdempotencyOptions, idempotency, reportErrors } from "tenure/expre
 import { withTransaction } from "tenure/receipts";
 
 /** Step 1: a retry gets the stored response. A crash just after a commit can still repeat a write. */
-export const PLAIN: IdempotencyOptions<unknown> = {
+export const PLAIN: IdempotencyOptions = {
   optional: true, // today's clients send no key
   allowAnonymous: true, // a request without a valid token gets the application's own 401
   exclude: ["/auth/*", "/graphql"], // routes that issue credentials, and see graphql.ts
 };
 
 /** Step 2: writes commit with the response. A keyed request holds a connection while its handler runs. */
-export function withReceipts(pool: pg.Pool): IdempotencyOptions<unknown> {
+export function withReceipts(pool: pg.Pool): IdempotencyOptions {
   return { ...PLAIN, receipt: pool, rollbackOnError: true };
 }
 

@@ -136,6 +136,7 @@ test("NestJS rolls back an error that a filter renders as a success", async (t) 
   class Shop {}
   const providers = [{ provide: DataSource, useValue: dataSource }];
   Module({ controllers: [Orders], providers })(Shop);
+  // eslint-disable-next-line @typescript-eslint/no-unsafe-class-instance-assignment -- NestJS declares its options as a class
   const app = await NestFactory.create(Shop, { logger: false });
   t.after(() => Promise.all([app.close(), dataSource.destroy()]));
   const receipt = setUp(app, cluster.client(), () => "ada");
