@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tenure/internal/tally"
+	"tenure/internal/waitlog"
 	"tenure/internal/wire"
 )
 
@@ -25,7 +26,7 @@ type Client struct {
 	// flawedTypes has the result types that a warning has named.
 	flawedTypes sync.Map
 	early       earlyResults
-	waitLog     waitLog
+	waitLog     waitlog.Log
 }
 
 // NewClient checks the configuration and makes a client. It connects at its first call.

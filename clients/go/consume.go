@@ -4,11 +4,9 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"maps"
 	"math/rand/v2"
 	"regexp"
 	"slices"
-	"sync"
 	"time"
 
 	"tenure/internal/clock"
@@ -26,9 +24,7 @@ const (
 	tryGrace           = time.Second
 	backoffMax         = 2 * time.Second
 	delayMin, delayMax = time.Second, 5 * time.Second
-	// waitLogInterval is the minimum time between two warnings about the waits in one scope.
-	waitLogInterval = time.Minute
-	recordPoll      = 20 * time.Millisecond
+	recordPoll         = 20 * time.Millisecond
 )
 
 // denial matches the obstacle of an acquire that a rate limit or a gateway's authentication has
@@ -204,6 +200,9 @@ func (s *consumption) acquireUnlessClosed(ctx context.Context, cancel func()) (*
 	if s.options.wait > 0 {
 		c.observe(Event{Kind: EventWaited, Scope: s.name.Scope, Duration: time.Since(began)})
 	}
+	if err == nil || errors.Is(err, ErrAlreadyComplete) {
+		c.waitLog.NoteProgress(s.name.Scope)
+	}
 	if stop() || errors.Is(err, ErrAlreadyComplete) {
 		return lease, err
 	}
@@ -273,29 +272,9 @@ func (s *consumption) logWait(cause error) {
 	_, isRefused := as[*RefusedError](cause)
 	busy, isBusy := as[*InProgressError](cause)
 	needsPerson := isRefused || isBusy && busy.Expired || denial.MatchString(cause.Error())
-	if (needsPerson || time.Since(s.began) >= waitLogInterval) && s.client.waitLog.isDue(s.name.Scope) {
+	if s.client.waitLog.IsDue(s.name.Scope, needsPerson, s.began, time.Now()) {
 		s.client.log().Warn("tenure: a message is waiting", "scope", s.name.Scope, "error", cause)
 	}
-}
-
-// A waitLog remembers the scopes with a recent warning.
-type waitLog struct {
-	mu sync.Mutex
-	at map[string]time.Time
-}
-
-func (w *waitLog) isDue(scope string) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	maps.DeleteFunc(w.at, func(_ string, at time.Time) bool { return time.Since(at) >= waitLogInterval })
-	if _, isRecent := w.at[scope]; isRecent {
-		return false
-	}
-	if w.at == nil {
-		w.at = map[string]time.Time{}
-	}
-	w.at[scope] = time.Now()
-	return true
 }
 
 // isObstacle reports whether a later attempt may succeed after this error of an acquire.

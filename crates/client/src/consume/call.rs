@@ -79,6 +79,9 @@ impl<P> Call<P> {
         if !self.wait.is_zero() {
             shared.events.emit(&self.name, Event::Waited(began.elapsed()));
         }
+        if leased.is_ok() {
+            shared.wait_log.note_progress(self.name.scope());
+        }
         match leased {
             Ok(Leased::Replay(_)) => Ok(None),
             Ok(Leased::Held(mut lease)) => {

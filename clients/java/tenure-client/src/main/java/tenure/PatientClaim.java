@@ -131,6 +131,7 @@ final class PatientClaim {
     } else if (error instanceof IllegalStateException && cluster.isClosed()) {
       close();
     } else {
+      cluster.waitLog.noteProgress(name.scope());
       Futures.pass(answer, leased, error);
     }
   }
@@ -149,7 +150,8 @@ final class PatientClaim {
     boolean isOutage =
         obstacle instanceof UnavailableException || obstacle instanceof OutcomeUnknownException;
     boolean passesByItself = isHeld || (isOutage && !wasDenied);
-    if (!passesByItself || patience.waited() >= WaitLog.INTERVAL) {
+    long stalled = cluster.waitLog.stalledFor(name.scope(), Time.now());
+    if (!passesByItself || Math.max(stalled, patience.waited()) >= WaitLog.INTERVAL) {
       cluster.waitLog.warn(name.scope(), obstacle);
     }
     backoff = isHeld ? Defaults.PAUSE_MIN.toNanos() : Math.min(4 * backoff, BACKOFF_MAX);
