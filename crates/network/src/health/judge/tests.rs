@@ -368,7 +368,7 @@ fn too_few_voters_are_a_finding() {
     ] {
         let mut cluster = Cluster::preferring(&[]);
         cluster.run(1, members);
-        let findings = cluster.verdict.explain().findings.into_iter();
+        let findings = cluster.verdict.explain(&cluster.facts.probed).findings.into_iter();
         assert_eq!(findings.map(|finding| finding.reason).collect::<String>(), reasons);
     }
 }
