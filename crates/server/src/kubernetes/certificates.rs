@@ -7,7 +7,7 @@ use crate::common::output::say;
 use crate::init::{CA, CA_DAYS, CA_KEY};
 use crate::pki::{Authority, Certificate, DAY};
 
-const CERTIFICATE: &str = "tls.crt";
+pub(super) const CERTIFICATE: &str = "tls.crt";
 /// Names the Secret of the CA that has issued the certificate. Older releases did not write it.
 const ISSUER: &str = "issuer";
 
@@ -28,6 +28,11 @@ impl Certificates {
     /// The Secrets that this job manages.
     pub(super) fn secrets(&self, name: &str) -> Vec<String> {
         if self.hosts.is_empty() { Vec::new() } else { vec![self.ca(name), format!("{name}-tls")] }
+    }
+
+    /// The Secret of the CA, if this job issues the certificate.
+    pub(super) fn issuer(&self, name: &str) -> Option<String> {
+        (!self.hosts.is_empty()).then(|| self.ca(name))
     }
 
     fn ca(&self, name: &str) -> String {

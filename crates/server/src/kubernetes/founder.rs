@@ -14,10 +14,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use hyper::Method;
+use tenure_api::input::list;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 use super::api::Api;
+use super::site::{self, Sign};
 use super::state::{FIRST_ADMIN, FOUNDER_VARIABLE, State, UNDECIDED};
 use crate::common::access::Access;
 use crate::common::http;
@@ -45,7 +47,7 @@ pub(super) struct Args {
     http: String,
     #[arg(long, env = "TENURE_RPC")]
     rpc: String,
-    /// The RPC address of the Service, which has only ready pods
+    /// The RPC address of the Service, which has only ready pods, and then those of other sites
     #[arg(long, env = "TENURE_JOIN")]
     join: String,
     #[arg(long, env = "TENURE_TLS_CA")]
@@ -101,19 +103,30 @@ impl Args {
 
     /// Returns the founder, or nothing if the cluster is running.
     async fn await_decision(&self, server: &mut Command) -> anyhow::Result<String> {
-        let peers = http::Client::new(Access::with_ca(&self.tls_ca).keys(&[])?);
-        let service = format!("{}:{}", split(&self.join).0, split(&self.http).1);
+        let keys = Access::with_ca(&self.tls_ca).keys(&[])?;
+        let tls = keys.tls.clone().context("cannot set up TLS with the CA")?;
+        let peers = http::Client::new(keys);
+        let mut join = list(&self.join);
+        let service = join.next().context("--join is empty")?;
+        let service = format!("{}:{}", split(service).0, split(&self.http).1);
+        let sites: Vec<&str> = join.filter(|address| *address != self.rpc).collect();
         let mut said = String::new();
         loop {
             let probe = peers.request(&service, Method::GET, "/livez", None, PROBE).await;
-            if probe.is_ok_and(|response| response.status == 200) {
+            let sign = site::probe(&tls, &sites).await;
+            if sign == Sign::Running || probe.is_ok_and(|response| response.status == 200) {
                 self.rule_out_bootstrap("earlier cluster: a peer is running").await;
                 return Ok(String::new());
             }
-            let obstacle = match self.take_part().await {
-                Ok(state) if state.is_undecided() => {
-                    state.obstacle().unwrap_or_else(|| "the first pod will do it".to_owned())
-                }
+            let obstacle = match self.take_part(sign == Sign::Silent).await {
+                Ok(state) if state.is_undecided() => match sign {
+                    Sign::Untrusted(why) => format!("all sites need the same CA: {why}"),
+                    _ if !sites.is_empty() && state.forbids_bootstrap() => format!(
+                        "waiting to join {}. A new cluster needs site.founder=true at one site",
+                        sites.join(" or ")
+                    ),
+                    _ => state.obstacle().unwrap_or_else(|| "the first pod will do it".to_owned()),
+                },
                 Ok(state) => {
                     // The ConfigMap may be newer than this container's variables.
                     server.envs(state.0.get(FIRST_ADMIN).map(|it| ("TENURE_FIRST_ADMIN", it)));
@@ -130,12 +143,13 @@ impl Args {
     }
 
     /// Reports this volume as empty, and claims the bootstrap if nothing stands against it.
-    async fn take_part(&self) -> anyhow::Result<State> {
+    async fn take_part(&self, may_claim: bool) -> anyhow::Result<State> {
         let api = Api::of_this_pod()?;
         let mut state = State::read(&api, &self.config_map).await?;
         ensure!(state.0.exists(), "ConfigMap {} does not exist", self.config_map);
         let has_reported = state.report(&self.pod, true);
-        let claims = self.is_first() && state.is_undecided() && state.obstacle().is_none();
+        let claims =
+            may_claim && self.is_first() && state.is_undecided() && state.obstacle().is_none();
         if claims {
             state.decide(&self.ticket()?);
         }

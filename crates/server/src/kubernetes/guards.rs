@@ -27,6 +27,9 @@ pub(super) struct Release {
     /// The Secret with the nodes' `ca.crt`
     #[arg(long, required = false)]
     pub(super) tls_secret: String,
+    /// The domain of the pods' names, if the cluster has other sites
+    #[arg(long)]
+    pub(super) site_domain: Option<String>,
 }
 
 impl Release {
@@ -47,7 +50,8 @@ impl Release {
         match self.status(api, name).await {
             Ok(status) => {
                 let members = status.members.iter().map(|member| (member.id, member.rpc.as_str()));
-                Ok(scale_refusal(members, name, self.replicas))
+                let members = of_this_site(members.collect(), &self.domains(name));
+                Ok(scale_refusal(members.into_iter(), name, self.replicas))
             }
             // The pods may be waiting for one that cannot be scheduled.
             Err(_) if State::read(api, &format!("{name}-state")).await?.is_undecided() => Ok(None),
@@ -55,6 +59,12 @@ impl Release {
                 Err(error).context("cannot lower replicas without checking the cluster's members")
             }
         }
+    }
+
+    /// The domains of a site's pods. They keep that of the headless Service until they restart.
+    fn domains(&self, name: &str) -> Vec<String> {
+        let Some(site) = &self.site_domain else { return Vec::new() };
+        vec![site.clone(), format!("{name}-nodes.{}", domain(&self.service))]
     }
 
     async fn status(&self, api: &Api, name: &str) -> anyhow::Result<ClusterStatus> {
@@ -99,6 +109,21 @@ async fn restore_refusal(api: &Api, name: &str, running: u64) -> anyhow::Result<
     }))
 }
 
+/// The host of an address, without its first label.
+fn domain(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.split_once('.').map_or("", |(_, domain)| domain)
+}
+
+/// The members in these domains. If there is none, the domain is changing, and any member may be here.
+fn of_this_site<'a>(mut members: Vec<(u64, &'a str)>, domains: &[String]) -> Vec<(u64, &'a str)> {
+    let is_here = |(_, address): &(u64, &str)| domains.iter().any(|it| it == domain(address));
+    if members.iter().any(is_here) {
+        members.retain(is_here);
+    }
+    members
+}
+
 /// `members` are IDs and addresses.
 fn scale_refusal<'a>(
     members: impl Iterator<Item = (u64, &'a str)>,
@@ -127,5 +152,28 @@ mod tests {
         assert!(refusal(3).unwrap().starts_with("db-10 is still a member"));
         let both = refusal(2).unwrap();
         assert!(both.contains("remove 7") && both.contains("remove 4"), "{both}");
+    }
+
+    #[test]
+    fn a_pod_of_another_site_does_not_prevent_a_scale_down() {
+        let members = [
+            (1, "db-0.eu.example:7701"),
+            (2, "db-1.us.example:7701"),
+            (3, "db-1.west.eu.example:7701"),
+            (4, "db-2.db-nodes.shop.svc:7701"),
+        ];
+        let here = |site: Option<&str>| -> Vec<u64> {
+            let release = Release {
+                replicas: 1,
+                service: "db.shop.svc:7601".to_owned(),
+                tls_secret: String::new(),
+                site_domain: site.map(str::to_owned),
+            };
+            of_this_site(members.to_vec(), &release.domains("db")).iter().map(|it| it.0).collect()
+        };
+        assert_eq!(here(Some("eu.example")), [1, 4]);
+        assert_eq!(here(Some("us.example")), [2, 4]);
+        assert_eq!(here(None), [1, 2, 3, 4]);
+        assert_eq!(of_this_site(members.to_vec(), &["new.example".to_owned()]), members);
     }
 }

@@ -13,6 +13,7 @@ use tenure_state_machine::access::{CredentialId, Principal};
 use super::api::{Api, Kind, Object};
 use super::certificates::Certificates;
 use super::guards::{Release, drill_refusal};
+use super::site;
 use super::state::{BACKUPS, DRILL, FIRST_ADMIN, State};
 use crate::common::output::say;
 use crate::node::config::first_admin_text;
@@ -85,6 +86,18 @@ impl Args {
         let Some(release) = &self.release else { return Ok(None) };
         if let Some(reason) = drill_refusal(api, &self.name, self.drill, self.restoring).await? {
             return Ok(Some(reason.to_owned()));
+        }
+        if release.site_domain.is_some()
+            && let Some(reason) = site::refusal(
+                api,
+                &self.name,
+                &self.cluster_id,
+                &self.certificates,
+                &release.tls_secret,
+            )
+            .await?
+        {
+            return Ok(Some(reason));
         }
         if let Some(reason) = release.refusal(api, &self.name, self.restoring).await? {
             return Ok(Some(reason));

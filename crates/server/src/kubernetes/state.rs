@@ -66,12 +66,17 @@ impl State {
         self.0.get(&format!("volume.{witness}")).unwrap_or_default()
     }
 
+    /// Whether the values rule out a bootstrap.
+    pub(super) fn forbids_bootstrap(&self) -> bool {
+        self.0.get(WITNESSES).unwrap_or_default().is_empty()
+    }
+
     /// Why no pod may bootstrap yet, for the operator.
     pub(super) fn obstacle(&self) -> Option<String> {
         let witnesses = self.0.get(WITNESSES).unwrap_or_default();
         let missing: Vec<&str> =
             witnesses.split_whitespace().filter(|it| self.seen_by(it) != EMPTY).collect();
-        if witnesses.is_empty() {
+        if self.forbids_bootstrap() {
             Some(
                 "the value `bootstrap` is `never`. Restore a backup, or set it to `auto`"
                     .to_owned(),
