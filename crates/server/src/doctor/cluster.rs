@@ -89,8 +89,8 @@ impl Cluster {
         if status.is_none() {
             peers = dial_all(listed(config, stored)).await;
             let mut others = http_of(None, &peers);
-            if let JoinSetting::Join(address) = &config.joining {
-                others.push(address.clone());
+            if let JoinSetting::Join(addresses) = &config.joining {
+                others.extend_from_slice(addresses);
             }
             status = status_of(&client, others).await;
         }
@@ -275,8 +275,7 @@ fn listed(config: &Config, stored: Option<&Survey>) -> Vec<(Option<u64>, String)
         (None, JoinSetting::Bootstrap(nodes)) => {
             nodes.iter().map(|node| (Some(node.id), node.rpc.clone())).collect()
         }
-        (None, JoinSetting::Join(address)) => vec![(None, address.clone())],
-        (None, JoinSetting::Members(members)) => {
+        (None, JoinSetting::Join(members) | JoinSetting::Members(members)) => {
             members.iter().map(|it| (None, it.clone())).collect()
         }
         (None, JoinSetting::None) => Vec::new(),

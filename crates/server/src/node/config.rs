@@ -65,8 +65,8 @@ pub(crate) const ADMIN_SOCKET: &str = "admin.sock";
 pub(crate) enum JoinSetting {
     /// As one of these first nodes. The list may lack this node, or have it at other addresses.
     Bootstrap(Vec<NodeAddress>),
-    /// By asking this member to add it. The value is the member's HTTP address, host:port.
-    Join(String),
+    /// By asking one of these members to add it. The values are host:port, and there is at least one.
+    Join(Vec<String>),
     /// By asking members to add it. The values are their RPC addresses.
     Members(Vec<String>),
     /// Not at all: the node must have a log.
@@ -180,7 +180,7 @@ impl Settings {
         let joining = match (self.bootstrap.is_empty(), &self.join) {
             (false, Some(_)) => bail!("--bootstrap and --join cannot be combined"),
             (false, None) => JoinSetting::Bootstrap(nodes("--bootstrap", &self.bootstrap)?),
-            (true, Some(url)) => JoinSetting::Join(address("--join", url)?),
+            (true, Some(urls)) => JoinSetting::Join(members(urls, [&http, &rpc])?),
             (true, None) => JoinSetting::None,
         };
         let id = match id {
@@ -357,6 +357,16 @@ pub(crate) fn first_node(text: &str) -> anyhow::Result<NodeAddress> {
     Ok(NodeAddress { id, http: address("HTTP", http)?, rpc: address("RPC", rpc)? })
 }
 
+/// The addresses in `--join`. All nodes may have the same list, so `own` are left out of a longer one.
+fn members(text: &str, own: [&String; 2]) -> anyhow::Result<Vec<String>> {
+    let urls = text.trim().trim_end_matches(',').split(',');
+    let mut all = urls.map(|url| address("--join", url)).collect::<Result<Vec<_>, _>>()?;
+    if all.iter().any(|it| !own.contains(&it)) {
+        all.retain(|it| !own.contains(&it));
+    }
+    Ok(all)
+}
+
 fn address(what: &str, text: &str) -> anyhow::Result<String> {
     input::host_port(text).map_err(|why| anyhow!("{what} {text:?} {why}"))
 }
@@ -410,11 +420,23 @@ mod tests {
     }
 
     #[test]
+    fn join_takes_a_list_that_may_include_the_node_itself() {
+        let joining = |list: &str| {
+            settings(&format!("{LEAST}join = '{list}'\n")).check(false).map(|it| it.joining).ok()
+        };
+        let join =
+            |all: &[&str]| Some(JoinSetting::Join(all.iter().map(|&it| it.into()).collect()));
+        assert_eq!(joining("a:1, 127.0.0.1:7701,https://b:2"), join(&["a:1", "b:2"]));
+        assert_eq!(joining("127.0.0.1:7701"), join(&["127.0.0.1:7701"]));
+        assert_eq!(joining(""), None);
+    }
+
+    #[test]
     fn a_join_flag_replaces_the_one_in_the_file() {
         for scheme in ["", "http://", "https://"] {
             let file = settings(&format!("{LEAST}join = '{scheme}127.0.0.1:7602/'\n"));
             let config = Settings::default().over(file).check(false).unwrap();
-            assert_eq!(config.joining, JoinSetting::Join("127.0.0.1:7602".to_owned()));
+            assert_eq!(config.joining, JoinSetting::Join(vec!["127.0.0.1:7602".to_owned()]));
         }
 
         let file = settings(&format!("{LEAST}join = 'http://127.0.0.1:7602'\n"));

@@ -1,6 +1,7 @@
 //! How a node without a log enters its cluster: as one of the first nodes, or by joining.
 
 use anyhow::{bail, ensure};
+use futures_util::future::{select_ok, try_join_all};
 use tenure_api::{NEXT_ID, NodeAddress};
 use tenure_network::JoinMode;
 use tenure_storage::Member;
@@ -22,12 +23,17 @@ pub(crate) async fn join_mode(config: &Config) -> anyhow::Result<(Option<String>
         JoinSetting::Members(members) => {
             Ok((config.cluster_id.clone(), JoinMode::Join(members.clone())))
         }
-        JoinSetting::Join(address) => {
+        JoinSetting::Join(addresses) => {
             if let Some(tls) = &config.tls {
-                let members = join::secured_members(address, &tls.ca).await?;
+                let asked = addresses.iter().map(|it| join::secured_members(it, &tls.ca));
+                let members = try_join_all(asked).await?.concat();
                 return Ok((config.cluster_id.clone(), JoinMode::Join(members)));
             }
-            let status = join::status(&http::Client::default(), address).await?;
+            let client = &http::Client::default();
+            let asked = addresses.iter().map(|address| {
+                Box::pin(async move { anyhow::Ok((address, join::status(client, address).await?)) })
+            });
+            let ((address, status), _) = select_ok(asked).await?;
             if let Some(wanted) = &config.cluster_id {
                 ensure!(
                     *wanted == status.cluster_id,

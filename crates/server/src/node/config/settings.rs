@@ -52,7 +52,8 @@ settings! {
         #[arg(value_name = "ID=HTTP,RPC", conflicts_with = "join")]
         #[serde(deserialize_with = "input::texts")]
         bootstrap: Vec<String>;
-        /// Join this member's cluster as a learner. Ignored if the node has a log
+        /// Join a cluster as a learner, through any of these comma-separated members. Ignored if
+        /// the node has a log
         #[arg(value_name = "URL")]
         join: Option<String>;
         /// Target number of voters. Until it is reached, the leader promotes healthy learners that
