@@ -10,7 +10,7 @@ import pytest
 
 from control_plane import ControlPlane
 from kubelet import Kubelet
-from workstation import ROOT, PortForward, Workstation
+from workstation import PortForward, Workstation
 
 CUSTOM_KINDS = {
     "Certificate": "cert-manager.io",
@@ -40,7 +40,7 @@ def add_volumes(api: ControlPlane) -> None:
         "allowVolumeExpansion": True,
     }
     api.call("POST", "/apis/storage.k8s.io/v1/storageclasses", storage_class)
-    for name in (f"volume-{number}" for number in range(48)):
+    for name in (f"volume-{number}" for number in range(96)):
         spec = {
             "storageClassName": "local",
             "accessModes": ["ReadWriteOnce"],
@@ -79,12 +79,7 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
 def desk(api: ControlPlane, tmp_path: Path) -> Iterator[Workstation]:
     """An operator with a new namespace."""
     namespace = f"shop-{secrets.token_hex(3)}"
-    labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
-    api.create("/api/v1/namespaces", namespace, labels)
-    shutil.copytree(ROOT / "scripts/package/chart", tmp_path / "chart")
-    # All pods share one network here.
-    values = tmp_path / "chart/values.yaml"
-    values.write_text(values.read_text().replace("bindAddress: 0.0.0.0", "bindAddress: $(POD_IP)"))
+    api.create_namespace(namespace)
     with closing(Kubelet(api, namespace, tmp_path)) as kubelet, PortForward(kubelet) as forward:
         yield Workstation(kubelet, tmp_path)
         forward.shutdown()

@@ -67,6 +67,8 @@ class Container:
         user = str(self.pod["spec"]["securityContext"]["runAsUser"])
         words = ["bwrap", "--unshare-user", "--uid", user, "--cap-drop", "ALL", "--clearenv"]
         words += ["--unshare-pid", "--as-pid-1", "--proc", "/proc", "--dev", "/dev", *LIBRARIES]
+        # As in a real container. On a busy machine, a node then does not queue behind Helm for CPU.
+        words += ["--new-session"]
         is_rclone = "rclone" in self.spec["image"]
         for program in RCLONE_IMAGE if is_rclone else ["tenure"]:
             binary = shutil.which(program) if is_rclone else os.environ["TENURE_BIN"]

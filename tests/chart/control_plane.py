@@ -18,7 +18,7 @@ T = TypeVar("T")
 HOST, PORT = "127.0.0.1", 6443
 CONTROLLERS = (
     "statefulset,job,disruption,garbagecollector,serviceaccount,root-ca-cert-publisher,"
-    "persistentvolume-binder,pvc-protection"
+    "persistentvolume-binder,pvc-protection,namespace"
 )
 NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc"
 
@@ -93,14 +93,18 @@ class ControlPlane:
             " -addext basicConstraints=CA:FALSE",
         )
 
-    def write_kubeconfig(self, file: Path, namespace: str) -> None:
+    def write_kubeconfig(self, file: Path, namespace: str, **others: str) -> None:
+        """`others` are further contexts, with their namespaces."""
         ca = str(self.folder / "ca.crt")
         parts = {
             "cluster": {"server": f"https://{HOST}:{PORT}", "certificate-authority": ca},
             "user": {"token": self.token},
-            "context": {"cluster": "test", "user": "test", "namespace": namespace},
         }
         config = {f"{kind}s": [{"name": "test", kind: part}] for kind, part in parts.items()}
+        config["contexts"] = [
+            {"name": name, "context": {"cluster": "test", "user": "test", "namespace": it}}
+            for name, it in {"test": namespace, **others}.items()
+        ]
         file.touch(0o600)
         file.write_text(json.dumps({"current-context": "test", **config}))
 
@@ -121,6 +125,11 @@ class ControlPlane:
 
     def create(self, path: str, name: str, labels: Json = None, **fields: Json) -> None:
         self.call("POST", path, {"metadata": {"name": name, "labels": labels}, **fields})
+
+    def create_namespace(self, name: str) -> None:
+        modes = ("enforce", "warn")
+        labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in modes}
+        self.create("/api/v1/namespaces", name, labels)
 
     def watch(self, path: str) -> Iterator[Json]:
         with closing(self._send("GET", f"{path}?watch=1")) as connection:

@@ -18,6 +18,27 @@ from control_plane import ApiError, ControlPlane, Json
 # A pod never has the address of an earlier one.
 ADDRESSES = (f"127.1.{n // 250}.{n % 250 + 1}" for n in itertools.count())
 
+HOSTNAME = "external-dns.alpha.kubernetes.io/hostname"
+
+
+def write_hosts(dns: Path, hosts: list[tuple[str, str]]) -> None:
+    (dns / "next").write_text("".join(f"{ip} {host}\n" for ip, host in hosts))
+    (dns / "next").replace(dns / "hosts")
+
+
+class Zone:
+    """As ExternalDNS, it gives the annotated load balancers names that all its kubelets resolve."""
+
+    def __init__(self) -> None:
+        self.kubelets: list[Kubelet] = []
+        self.lock = threading.RLock()
+
+    def publish(self) -> None:
+        for kubelet in self.kubelets:
+            others = [it for it in self.kubelets if kubelet.is_connected and it.is_connected]
+            public = [host for it in others or [kubelet] for host in it.public]
+            write_hosts(kubelet.dns, kubelet.hosts + public)
+
 
 class Pod(threading.Thread):
     def __init__(self, container: Container, on_change: Callable[[], None]) -> None:
@@ -86,18 +107,24 @@ class Pod(threading.Thread):
 
 
 class Kubelet:
-    def __init__(self, api: ControlPlane, namespace: str, folder: Path) -> None:
+    def __init__(
+        self, api: ControlPlane, namespace: str, folder: Path, zone: Zone | None = None
+    ) -> None:
         self.api, self.namespace, self.folder = api, namespace, folder
         self.pods: dict[str, Pod] = {}
         self.services: dict[str, Json] = {}
         self.hosts: list[tuple[str, str]] = []
+        self.public: list[tuple[str, str]] = []
         self.lagging: set[str] = set()
-        self.lock = threading.RLock()
+        self.zone = zone or Zone()
+        self.lock = self.zone.lock
+        self.is_connected = True
         self.is_closed = False
         self.dns = folder / "dns"
         self.dns.mkdir()
         (self.dns / "nsswitch.conf").write_text("hosts: files\n")
         (self.dns / "host.conf").write_text("multi on\n")
+        self.zone.kubelets.append(self)
         for watched in (("pods", self._on_pod), ("services", self._on_service)):
             threading.Thread(target=self._watch, args=watched, daemon=True).start()
 
@@ -127,6 +154,15 @@ class Kubelet:
         self.lagging.remove(service)
         self._publish()
 
+    @contextmanager
+    def cut_off(self) -> Iterator[None]:
+        """Meanwhile, this namespace and the others do not resolve each other's names."""
+        self.is_connected = False
+        self._publish()
+        yield
+        self.is_connected = True
+        self._publish()
+
     def _watch(self, resource: str, handle: Callable[[Json, bool], None]) -> None:
         with suppress(OSError, HTTPException):
             for event in self.api.watch(f"/api/v1/namespaces/{self.namespace}/{resource}"):
@@ -147,7 +183,7 @@ class Kubelet:
             self.pods[uid].deleted.set()
 
     def _on_service(self, service: Json, is_gone: bool) -> None:
-        self.services[service["metadata"]["name"]] = service["spec"]
+        self.services[service["metadata"]["name"]] = service
         if is_gone:
             del self.services[service["metadata"]["name"]]
         self._publish()
@@ -155,8 +191,9 @@ class Kubelet:
     def _publish(self) -> None:
         """A Service's name resolves to its endpoints, in place of a virtual address."""
         with self.lock:
-            hosts = []
-            for (name, spec), pod in itertools.product(self.services.items(), self.pods.values()):
+            hosts, public = [], []
+            for (name, it), pod in itertools.product(self.services.items(), self.pods.values()):
+                spec, annotations = it["spec"], it["metadata"].get("annotations", {})
                 is_selected = spec["selector"].items() <= pod.metadata["labels"].items()
                 is_published = pod.is_ready or spec.get("publishNotReadyAddresses")
                 if is_selected and is_published and not pod.has_ended and name not in self.lagging:
@@ -164,6 +201,7 @@ class Kubelet:
                     hosts.append((pod.container.ip, domain))
                     if pod.spec.get("subdomain") == name:
                         hosts.append((pod.container.ip, f"{pod.spec['hostname']}.{domain}"))
-            self.hosts = hosts
-            (self.dns / "next").write_text("".join(f"{ip} {host}\n" for ip, host in hosts))
-            (self.dns / "next").replace(self.dns / "hosts")
+                    if spec["type"] == "LoadBalancer" and HOSTNAME in annotations:
+                        public.append((pod.container.ip, annotations[HOSTNAME]))
+            self.hosts, self.public = hosts, public
+            self.zone.publish()

@@ -2,37 +2,10 @@
 
 from __future__ import annotations
 
-import itertools
-import threading
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-
 from control_plane import NEW_KEY
-from workstation import UPGRADE, Workstation, example_file, manual, steps
+from workstation import UPGRADE, Workstation, calls, example_file, manual, steps
 
 GIVE_CLIENTS_THE_CA = "cp ca.crt next.crt; mv next.crt client.crt"
-
-
-@contextmanager
-def calls(desk: Workstation) -> Iterator[None]:
-    """Meanwhile, a client runs one action after another, and none may fail."""
-    stop = threading.Event()
-
-    def call() -> None:
-        for key in itertools.count():
-            desk.run(f'"$TENURE_BIN" run --ca client.crt --scope load --key {key} -- true')
-            if stop.wait(0.5):
-                return
-
-    desk.run(GIVE_CLIENTS_THE_CA)
-    with ThreadPoolExecutor() as pool:
-        client = pool.submit(call)
-        try:
-            yield
-        finally:
-            stop.set()
-        client.result()
 
 
 def test_no_call_fails_while_the_ca_is_replaced_and_the_volumes_grow(desk: Workstation) -> None:
@@ -43,7 +16,8 @@ def test_no_call_fails_while_the_ca_is_replaced_and_the_volumes_grow(desk: Works
     desk.run("kubectl create secret generic early --from-file=early")
     assert "must trust both CAs" in desk.hook("tls.caSecret=early")
     assert "must include" in desk.hook("replicas=3 --set-file tls.trustedCAs=early/ca.crt")
-    with calls(desk):
+    desk.run(GIVE_CLIENTS_THE_CA)
+    with calls(desk, "--ca client.crt"):
         for step in steps("Replace the CA"):
             desk.run(f"{step}{GIVE_CLIENTS_THE_CA}")
         pod = desk.kubelet.pod("tenure-2")
@@ -76,7 +50,8 @@ def test_cert_manager_changes_to_another_issuer(desk: Workstation) -> None:
     desk.connect()
     desk.voters(3)
     desk.run("cat old.crt new.crt > ca.crt")
-    with calls(desk):
+    desk.run(GIVE_CLIENTS_THE_CA)
+    with calls(desk, "--ca client.crt"):
         desk.run(f"{UPGRADE} --set-file tls.trustedCAs=ca.crt --wait")
         desk.run(f"{UPGRADE} --set tls.issuerRef.name=new")
         issue("new")

@@ -8,9 +8,11 @@ import shutil
 import pytest
 import yaml
 
-from workstation import ROOT, Workstation
+from control_plane import Json
+from workstation import ROOT, Workstation, example_file
 
 TEMPLATE = "helm template tenure ./chart --set image.repository=tenure"
+BEFORE_SITES = "0011a56"
 OPTIONS = """
 imagePullSecrets: [{name: registry}]
 bindAddress: "[::]"
@@ -47,6 +49,10 @@ extraVolumeMounts: [{name: %(for)s, mountPath: /extra}]
 extraContainers: [{name: last, image: %(for)s}]
 initContainers: [{name: first, image: %(for)s}]
 """
+SITE = (
+    "-f sites.yaml --set settings.region=eu,site.domain=eu.tenure.example.com"
+    ",backup.existingClaim=shared"
+)
 RCLONE = "backup.rclone.remote=s3:b,backup.rclone.secret=s"
 
 
@@ -61,10 +67,87 @@ RCLONE = "backup.rclone.remote=s3:b,backup.rclone.secret=s"
         ("monitoring.serviceMonitor=true", "needs monitoring.credentialSecret"),
         ("backup.rclone.remote=s3:b", "needs backup.rclone.secret"),
         ("drill=true", "a drill needs backups to read"),
+        ("site.voters=3", "would be an independent cluster"),
     ],
 )
 def test_wrong_values_are_refused(desk: Workstation, values: str, reason: str) -> None:
     assert reason in desk.refused(f"{TEMPLATE},{values}")
+
+
+def site(desk: Workstation, values: str) -> str:
+    """The command that renders the manual's site, with further values."""
+    (desk.folder / "sites.yaml").write_text(example_file("Install three sites", "sites.md"))
+    return f"{TEMPLATE} {SITE},{values}"
+
+
+def objects(rendered: str) -> dict[str, Json]:
+    found = filter(None, yaml.safe_load_all(rendered))
+    return {f"{it['kind']}/{it['metadata']['name']}": it for it in found}
+
+
+def container(workload: Json) -> Json:
+    return workload["spec"]["template"]["spec"]["containers"][0]
+
+
+def settings(named: dict[str, Json]) -> dict[str, str]:
+    return {it["name"]: it.get("value") for it in container(named["StatefulSet/tenure"])["env"]}
+
+
+def test_a_site_is_refused_unless_it_would_be_part_of_one_cluster(desk: Workstation) -> None:
+    for values, reason in [
+        ("clusterId=", "site needs clusterId"),
+        ("tls.caSecret=", "site needs the CA"),
+        ("settings.profile=", "settings.profile"),
+        ("site.join={tenure-0.eu.tenure.example.com:7701}", "address of another site"),
+        ("replicas=4", "exceeds site.voters"),
+        ("site.voters=0,site.founder=true", "learners cannot found"),
+        ("networkPolicy.enabled=true", "needs site.networkPeers"),
+        ("restore.from=latest", "restore.otherSitesStopped=true"),
+    ]:
+        assert reason in desk.refused(site(desk, values))
+
+
+def test_a_site_advertises_its_own_names_and_counts_all_voters(desk: Workstation) -> None:
+    policy = "networkPolicy.enabled=true,site.networkPeers[0].ipBlock.cidr=10.0.0.0/8"
+    others = "monitoring.serviceMonitor=true,settings.metrics_open=true,site.join=a.us.example:1"
+    desk.run(f"{site(desk, f'{policy},{others},replicas=2')} > all.yaml")
+    desk.run("kubectl create --dry-run=server -f all.yaml")
+    named = objects((desk.folder / "all.yaml").read_text())
+    assert settings(named)["TENURE_RPC"] == "$(POD_NAME).eu.tenure.example.com:7701"
+    assert settings(named)["TENURE_JOIN"].endswith(".svc:7701,a.us.example:1")
+    assert settings(named)["TENURE_VOTERS"] == "3"
+    assert "preStop" in container(named["StatefulSet/tenure"])["lifecycle"]
+    setup = container(named["Job/tenure-setup"])["args"]
+    assert {"--bootstrap=never", "--host=*.eu.tenure.example.com"} < set(setup)
+    service = named["Service/tenure-1"]
+    assert service["spec"]["publishNotReadyAddresses"]
+    assert [*service["metadata"]["annotations"].values()] == ["tenure-1.eu.tenure.example.com"]
+    [rule] = named["NetworkPolicy/tenure"]["spec"]["ingress"]
+    assert {"ipBlock": {"cidr": "10.0.0.0/8"}} in rule["from"]
+
+    assert "TENURE_VOTERS" not in settings(objects(desk.run(site(desk, "site.voters=0"))))
+    restore = desk.run(site(desk, "restore.from=latest,restore.otherSitesStopped=true"))
+    assert "--rpc=tenure-0.eu.tenure.example.com:7701" in restore
+
+
+def test_a_drill_is_no_site(desk: Workstation) -> None:
+    policy = "networkPolicy.enabled=true,site.networkPeers[0].ipBlock.cidr=10.0.0.0/8"
+    for restore in ("", "latest"):
+        drill = site(desk, f"{policy},site.founder=true,drill=true,restore.from={restore}")
+        assert desk.run(drill) == desk.run(f"{drill} --set site=null")
+
+
+def test_without_a_site_the_chart_renders_as_before(desk: Workstation) -> None:
+    """Otherwise an upgrade would change the objects of releases that use nothing new."""
+    (desk.folder / "options.yaml").write_text(OPTIONS)
+    folders = "scripts/package/chart scripts/observability"
+    desk.run(f"git -C {ROOT} archive {BEFORE_SITES} {folders} | tar -x")
+    for values in ("", "-f options.yaml", "--set replicas=1,restore.from=latest"):
+        new = f"{TEMPLATE},bindAddress=0.0.0.0 {values}"
+        old = new.replace("./chart", "scripts/package/chart")
+        # The name of a restore job is a hash of all values.
+        old, new = (re.sub(r"-restore-\w{8}", "", desk.run(it)) for it in (old, new))
+        assert objects(new) == objects(old)
 
 
 def test_the_api_server_accepts_all_options(desk: Workstation) -> None:

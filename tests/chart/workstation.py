@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import re
 import select
 import shlex
+import shutil
 import socket
 import socketserver
 import subprocess
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from control_plane import Json, eventually
@@ -32,9 +36,9 @@ tenure() {
 """
 
 
-def section(heading: str) -> str:
-    page = (ROOT / "docs/operate/kubernetes.md").read_text()
-    return page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+def section(heading: str, page: str = "kubernetes.md") -> str:
+    text = (ROOT / "docs/operate" / page).read_text()
+    return text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
 
 
 def manual(heading: str) -> str:
@@ -42,14 +46,15 @@ def manual(heading: str) -> str:
     return "\n".join(re.findall(r"(?m)^    (.*)", section(heading)))
 
 
-def steps(heading: str) -> list[str]:
+def steps(heading: str, page: str = "kubernetes.md") -> list[str]:
     """The blocks of commands of a section."""
-    return re.findall(r"(?m)(?:^    .*\n)+", section(heading))
+    outside_fences = "".join(section(heading, page).split("```")[::2])
+    return re.findall(r"(?m)(?:^    .*\n)+", outside_fences)
 
 
-def example_file(heading: str) -> str:
+def example_file(heading: str, page: str = "kubernetes.md") -> str:
     """The fenced block of a section."""
-    return section(heading).split("```")[1].partition("\n")[2]
+    return section(heading, page).split("```")[1].partition("\n")[2]
 
 
 class PortForward(socketserver.ThreadingTCPServer):
@@ -78,9 +83,15 @@ class Workstation:
     def __init__(self, kubelet: Kubelet, folder: Path) -> None:
         self.kubelet, self.folder = kubelet, folder
         kubelet.api.write_kubeconfig(folder / "kubeconfig", kubelet.namespace)
+        self.binary = os.environ["TENURE_BIN"]
+        shutil.copytree(ROOT / "scripts/package/chart", folder / "chart")
+        # All pods share one network here.
+        values = folder / "chart/values.yaml"
+        values.write_text(values.read_text().replace("Address: 0.0.0.0", "Address: $(POD_IP)"))
 
     def _shell(self, script: str) -> subprocess.CompletedProcess[str]:
-        variables = {name: os.environ[name] for name in ("GOGC", "PATH", "TENURE_BIN")}
+        variables = {name: os.environ[name] for name in ("GOGC", "PATH")}
+        variables["TENURE_BIN"] = self.binary
         variables |= {"HOME": str(self.kubelet.api.folder), "KUBECONFIG": "kubeconfig"}
         began = time.monotonic()
         ended = subprocess.run(
@@ -174,3 +185,23 @@ class Workstation:
             return ids if len(ids) == len(members) == count else None
 
         return eventually(f"{count} voters", find)
+
+
+@contextmanager
+def calls(desk: Workstation, options: str = "") -> Iterator[None]:
+    """Meanwhile, a client runs one action after another, and none may fail."""
+    stop = threading.Event()
+
+    def call() -> None:
+        for key in itertools.count():
+            desk.run(f'"$TENURE_BIN" run {options} --scope load --key {key} -- true')
+            if stop.wait(0.5):
+                return
+
+    with ThreadPoolExecutor() as pool:
+        client = pool.submit(call)
+        try:
+            yield
+        finally:
+            stop.set()
+        client.result()

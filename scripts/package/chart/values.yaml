@@ -1,7 +1,7 @@
 # docs/operate/kubernetes.md has the procedures.
 
 image:
-  # Required: where you have pushed the image of the tarball's Containerfile.
+  # Where the image of the tarball's Containerfile is. Required, except in the chart from a release's registry.
   repository: ""
   # Default: the chart's appVersion.
   tag: ""
@@ -33,7 +33,29 @@ settings: {}
 # `file` is audit.log on each node's volume. `stdout` is for your log collector.
 auditLog: file
 
-# Runs `tenure apply` after each install, upgrade and rollback.
+# Makes this release one site of a cluster that spans Kubernetes clusters: see docs/operate/sites.md.
+# Without it, each release is an independent cluster. `replicas` then counts the nodes of this site.
+site:
+  # The pods advertise POD.DOMAIN, which all sites must resolve and reach on ports 7601 and 7701.
+  domain: ""
+  # RPC addresses of pods at other sites. All sites may have the same list.
+  join: []
+  # The voters of the whole cluster, which is the sum of the voting sites' replicas. 0 for a site of learners.
+  voters: 0
+  # Lets this site start a new cluster if no address in `join` responds. At one site, for the first install only.
+  founder: false
+  # A Service for each pod, named as the pod. Omit it where pods are routable.
+  podServices:
+    # LoadBalancer, or ClusterIP where Services are routable.
+    type: ""
+    # $(POD_HOST) in a value stands for POD.DOMAIN.
+    annotations: {}
+    className: ""
+    sourceRanges: []
+  # With networkPolicy.enabled: the addresses from which all sites connect, as in a NetworkPolicy's `from`.
+  networkPeers: []
+
+# Runs `tenure apply` after each install, upgrade and rollback. With sites, set it at one site only.
 apply:
   # The text of the file, which declares quotas, takeover policies and credentials.
   file: ""
@@ -158,7 +180,7 @@ backup:
     image: rclone/rclone:1.73.3
 
 # Makes this release a restore drill, which only reads the backups. It gets its own CA, and ignores `tls`,
-# `service`, `loadBalancer`, `apply` and `monitoring`.
+# `site`, `service`, `loadBalancer`, `apply` and `monitoring`.
 drill: false
 
 restore:
@@ -167,6 +189,8 @@ restore:
   from: ""
   # Further flags of `tenure restore`, like --hold=5m.
   args: []
+  # With `site`: confirms that the nodes of all other sites are stopped, and their volumes deleted.
+  otherSitesStopped: false
 
 monitoring:
   # For the selectors of your Prometheus.

@@ -15,6 +15,16 @@
 {{ include "tenure.name" . }}-nodes.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{/* The domain of the names that the pods advertise. */}}
+{{- define "tenure.advertisedDomain" -}}
+{{ (.Values.site).domain | default (include "tenure.nodesDomain" .) }}
+{{- end }}
+
+{{/* `site.join`, which is a list or one address, with commas. */}}
+{{- define "tenure.siteJoin" -}}
+{{ (.Values.site).join | default list | join "," }}
+{{- end }}
+
 {{/* The DNS names of the one certificate that all nodes have. */}}
 {{- define "tenure.hosts" -}}
 {{- $name := include "tenure.name" . }}
@@ -22,6 +32,7 @@
 {{- range list (include "tenure.serviceHost" .) (print "*." (include "tenure.nodesDomain" .)) }}
 {{- $hosts = concat $hosts (list . (printf "%s.%s" . $.Values.clusterDomain)) }}
 {{- end }}
+{{- with (.Values.site).domain }}{{ $hosts = append $hosts (print "*." .) }}{{ end }}
 {{- concat $hosts .Values.tls.extraHosts | toJson }}
 {{- end }}
 
@@ -55,6 +66,7 @@ or be taken for it. Each template that reads one of them includes this first.
 {{- $_ := set .Values "monitoring" (dict "labels" dict) }}
 {{- $_ := set .Values "loadBalancer" dict }}
 {{- $_ := set .Values "apply" dict }}
+{{- $_ := set .Values "site" dict }}
 {{- end }}
 {{- end }}
 
@@ -102,7 +114,7 @@ spec as YAML. A container runs Tenure unless it names an image.
 {{- $spec := last . | fromYaml }}
 {{- with $spec.Error }}{{ fail . }}{{ end }}
 
-{{- $repository := required "image.repository is required: no public image exists" $values.image.repository }}
+{{- $repository := required "image.repository is required: only the chart in a release's registry has a default" $values.image.repository }}
 {{- $defaults := dict
   "image" (printf "%s:%s" $repository ($values.image.tag | default $root.Chart.AppVersion))
   "imagePullPolicy" $values.image.pullPolicy

@@ -31,10 +31,17 @@ spec:
       relabelings:
         # The alerts take each job for one cluster.
         - targetLabel: job
+          {{- if (.Values.site).domain }}
+          replacement: tenure/{{ .Values.clusterId }}
+          {{- else }}
           replacement: {{ .Release.Namespace }}/{{ $name }}
+          {{- end }}
         # A pod's address changes with each restart.
         - targetLabel: instance
           sourceLabels: [__meta_kubernetes_pod_name]
+          {{- with (.Values.site).domain }}
+          replacement: ${1}.{{ . }}
+          {{- end }}
 {{- end }}
 {{- if .Values.monitoring.alerts }}
 ---

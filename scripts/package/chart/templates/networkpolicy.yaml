@@ -1,3 +1,4 @@
+{{- include "tenure.isolateDrill" . }}
 {{- if (.Values.networkPolicy).enabled }}
 {{- $selector := include "tenure.selector" (list . "node") | fromYaml }}
 {{- $release := dict "podSelector" (dict "matchLabels" (omit $selector "app.kubernetes.io/component")) }}
@@ -11,7 +12,7 @@ spec:
     matchLabels: {{ toJson $selector }}
   policyTypes: [Ingress]
   ingress:
-    - from: {{ prepend (.Values.networkPolicy.clients | default list) $release | toJson }}
+    - from: {{ concat (list $release) (.Values.networkPolicy.clients | default list) ((.Values.site).networkPeers | default list) | toJson }}
       ports: [{ port: 7601 }, { port: 7701 }]
     {{- /* A rule with an empty `from` would admit everyone. */}}
     {{- with .Values.networkPolicy.httpClients }}

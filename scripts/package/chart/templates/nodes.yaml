@@ -2,14 +2,16 @@
 {{- define "tenure.nodePod" -}}
 {{- $name := include "tenure.name" . }}
 {{- $selector := include "tenure.selector" (list . "node") | fromYaml }}
-{{- $host := print "$(POD_NAME)." (include "tenure.nodesDomain" .) }}
-{{- /* Fewer than three nodes can never spare one. */}}
-{{- $stopWait := ge (int .Values.replicas) 3 | ternary (int .Values.safeToStopSeconds) 0 }}
+{{- $host := print "$(POD_NAME)." (include "tenure.advertisedDomain" .) }}
+{{- $voters := int .Values.replicas }}
+{{- if (.Values.site).domain }}{{ $voters = int .Values.site.voters }}{{ end }}
+{{- /* Fewer than three voters can never spare one. */}}
+{{- $stopWait := ge $voters 3 | ternary (int .Values.safeToStopSeconds) 0 }}
 {{- $settings := dict
   "id" "auto"
   "cluster_id" (include "tenure.clusterId" .)
-  "join" (print (include "tenure.serviceHost" .) ":7701")
-  "voters" .Values.replicas
+  "join" (list (print (include "tenure.serviceHost" .) ":7701") (include "tenure.siteJoin" .) | compact | join ",")
+  "voters" $voters
   "memory" .Values.memory
   "http" (print $host ":7601")
   "rpc" (print $host ":7701")
@@ -29,6 +31,8 @@
 {{- end }}
 {{- $_ := set $settings $key (kindIs "slice" $value | ternary (join "," $value) $value) }}
 {{- end }}
+{{- /* The leader never promotes a node without this setting. */}}
+{{- if not $voters }}{{ $_ := unset $settings "voters" }}{{ end }}
 affinity:
   podAntiAffinity:
     {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}

@@ -3,7 +3,7 @@
 {{- define "tenure.restorePod" -}}
 {{- $name := include "tenure.name" . }}
 {{- $hasBucket := (.Values.backup.rclone).remote }}
-{{- $host := printf "%s-0.%s" $name (include "tenure.nodesDomain" .) -}}
+{{- $host := printf "%s-0.%s" $name (include "tenure.advertisedDomain" .) -}}
 restartPolicy: Never
 automountServiceAccountToken: false
 {{- if $hasBucket }}

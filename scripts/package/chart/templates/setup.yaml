@@ -20,6 +20,10 @@ containers:
       - --service={{ include "tenure.serviceHost" . }}:7601
       - --tls-secret={{ include "tenure.tlsSecret" . }}
       {{- $bootstrap := .Values.bootstrap | default "auto" }}
+      {{- with (.Values.site).domain }}
+      - --site-domain={{ . }}
+      {{- if not $.Values.site.founder }}{{ $bootstrap = "never" }}{{ end }}
+      {{- end }}
       - --bootstrap={{ and (eq $bootstrap "auto") (not .Values.backup.enabled) | ternary "ignoreBackups" $bootstrap }}
       - {{ include "tenure.labels" (list . "state") | fromYaml | toJson | print "--labels=" | quote }}
       - {{ toJson $annotations | print "--annotations=" | quote }}
