@@ -90,6 +90,9 @@ final class Consumption {
       try {
         return Futures.await(run.record(), true, cluster.pending::outlastCalls);
       } catch (CallInterruptedException interrupt) {
+        if (run.blocker != null) {
+          throw run.blocker;
+        }
         return new Consumed(true, lease.isCompleted());
       }
     }
@@ -129,6 +132,9 @@ final class Consumption {
     final CallTracker tracker = cluster.track("once", name.scope());
     volatile Lease lease;
     private long grantedAt;
+
+    /** Why a receipt forbids completing the record of an action that has returned. */
+    RuntimeException blocker;
 
     PatientClaim claim() {
       long began = Time.now();
@@ -228,7 +234,7 @@ final class Consumption {
     /** Completes the record of an action that has returned. Only a receipt can fail this. */
     CompletableFuture<Consumed> record() {
       // A test's transaction never commits, and the test expects what a commit would give.
-      RuntimeException blocker = lease.steps().closeNow(isInTestTransaction).orElse(null);
+      blocker = lease.steps().closeNow(isInTestTransaction).orElse(null);
       if (blocker != null) {
         return lease
             .finish(Cause.CUT_OFF)

@@ -82,6 +82,23 @@ final class ConsumeTransactionTest extends InStore {
   }
 
   @Test
+  void anInterruptDoesNotHideAReceiptWhoseTransactionIsStillOpen() {
+    var open = new AtomicReference<TransactionStatus>();
+    Action.Plain<RuntimeException> action =
+        lease -> {
+          open.set(manager.getTransaction(null));
+          insert(lease);
+          Thread.currentThread().interrupt();
+        };
+    try {
+      assertThatThrownBy(() -> client.consume(name, action)).isInstanceOf(ReceiptException.class);
+    } finally {
+      Thread.interrupted();
+      manager.rollback(open.get());
+    }
+  }
+
+  @Test
   @Transactional
   void aTestsTransactionIsAllowedButNotTheApplicationsInsideIt() {
     assertRefused(() -> purchases.write(this::consumeWithReceipt));
