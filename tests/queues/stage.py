@@ -108,13 +108,13 @@ class Stage:
     def __init__(self, folder):
         self.folder, self.cluster, self.lanes = folder, Cluster(folder), []
 
-    def begin(self, *, hurried=False, limits_waits=False):
+    def begin(self, *, hurried=False, limits_waits=False, consumers=SELECTED):
         """Returns when each lane has a worker that has processed a first order. ``hurried``
         shortens the timeouts after which a message is redelivered, and ``limits_waits`` also the
         one after which RabbitMQ disconnects a consumer."""
         self.is_hurried, self.limits_waits = hurried, limits_waits
         self.cluster.start()
-        for consumer in SELECTED:
+        for consumer in consumers:
             self.lanes += [Lane(self, consumer, is_twin) for is_twin in (False, True)]
         self.each(Lane.start_worker)
         self.each(lambda lane: lane.send(["first"]))

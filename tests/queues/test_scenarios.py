@@ -152,6 +152,14 @@ def test_the_action_throws_once_or_always(stage):
 
 
 @slow
+def test_a_seek_does_not_reset_the_failures_of_an_action_that_keeps_its_lease(stage):
+    stage.begin(consumers=["confluent", "batch"])
+    stage.each(lambda lane: lane.say("began", "a", "keep"))
+    stage.each(lambda lane: lane.send("ab"))
+    stage.judge("b", dead="a")
+
+
+@slow
 def test_the_leader_is_killed(stage):
     stage.begin()
     stage.each(lambda lane: lane.run_until("written", "a"))

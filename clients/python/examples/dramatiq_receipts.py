@@ -4,10 +4,12 @@ Set TENURE_ENDPOINTS, and run ``dramatiq dramatiq_receipts``.
 """
 
 import dramatiq
+from dramatiq.middleware import CurrentMessage
 
 from tenure import Client, RetryLater
 
 client = Client()
+dramatiq.get_broker().add_middleware(CurrentMessage())
 
 
 def deliver(order: str) -> None:
@@ -22,5 +24,9 @@ def send_receipt(order: str) -> None:
         # The key is the order. The message's id would differ when a producer sends it twice.
         client.consume("receipts", order, lambda: deliver(order), wait=5)
     except RetryLater as later:
-        # Unlike dramatiq.Retry, a new message does not count toward max_retries.
-        send_receipt.send_with_options(args=(order,), delay=round(later.delay * 1000))
+        # Retry adds 1 to the count that max_retries limits. A new message would reset that count,
+        # and let a pipeline continue as after a success.
+        message = CurrentMessage.get_current_message()
+        assert message is not None
+        message.options["retries"] = message.options.get("retries", 0) - 1
+        raise dramatiq.Retry(delay=round(later.delay * 1000)) from later

@@ -14,6 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 from typing import Any, Callable
+from unittest.mock import DEFAULT, Mock
 
 import dramatiq
 import pytest
@@ -22,6 +23,7 @@ from confluent_kafka import Producer, TopicPartition
 from dramatiq.brokers.stub import StubBroker
 
 from cluster import PATIENCE, wait_for
+from tenure import RetryLater, Unavailable
 from tenure.testing import Cluster
 
 EXAMPLES = Path(__file__).parents[1] / "examples"
@@ -82,6 +84,31 @@ def test_dramatiq(deliveries: Any, capsys: pytest.CaptureFixture[str]) -> None:
         worker.stop()
         example["client"].close()
     assert (receipts(capsys), broker.dead_letters) == (["a", "b"], [])
+
+
+def test_dramatiq_defers_a_message_without_a_retry_and_holds_its_pipeline(
+    tenure_cluster: Cluster, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("TENURE_ENDPOINTS", tenure_cluster.endpoints[0])
+    broker = StubBroker()
+    broker.emit_after("process_boot")
+    dramatiq.set_broker(broker)
+    example = runpy.run_path(str(EXAMPLES / "dramatiq_receipts.py"))
+    client, actor = example["client"], example["send_receipt"]
+    later = RetryLater(0.01, Unavailable("an outage"))
+    consume = Mock(wraps=client.consume, side_effect=[later] * 3 + [DEFAULT] * 2)
+    monkeypatch.setattr(client, "consume", consume)
+    steps = [actor.message_with_options(args=(it,), max_retries=1, pipe_ignore=True) for it in "ab"]
+    worker = dramatiq.Worker(broker, worker_timeout=50, worker_threads=1)
+    worker.start()
+    try:
+        dramatiq.pipeline(steps).run()
+        wait_for(lambda: consume.call_count == 5, "both steps have run")
+        worker.join()
+    finally:
+        worker.stop()
+        client.close()
+    assert re.findall("the receipt of (.)", capsys.readouterr().out) == ["a", "b"]
 
 
 HANGING = """

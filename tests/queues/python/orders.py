@@ -40,7 +40,9 @@ def pack(order):
         db.execute("INSERT INTO packed VALUES (%s)", [order["id"]])
 
     word, lease = tell("began", order), current_lease()
-    if word == "throw":
+    if word == "keep" and lease:
+        lease.keep()
+    if word in ("throw", "keep"):
         raise RuntimeError("the action has failed")
     if word == "write" and lease:
         lease.transaction(database(), insert)
