@@ -48,6 +48,13 @@ fn restore_refuses_to_take_the_place_of_a_member_while_the_others_serve() {
     assert!(code == 2 && said.contains(&advice) && said.contains(OVERRIDE), "{code} {said}");
     assert_eq!(restore("data", [&lost.http, &lost.rpc], &[OVERRIDE]).0, 0);
 
+    // `cluster replace` has given the node another ID since the backup.
+    let dir = home.path().join("replaced");
+    let own = ["--data-dir", text(&dir), "--id", "4", "--http", &lost.http, "--rpc", &lost.rpc];
+    let (code, _, said) =
+        run(&[&["restore", text(&backup), "--old-cluster-stopped"][..], &own].concat());
+    assert!(code == 2 && said.contains("tenure cluster replace 4"), "{code} {said}");
+
     // A drill has other addresses, and production keeps running.
     let free = Ports::draw();
     assert_eq!(restore("drill", [&free.http(1), &free.rpc(1)], &[]).0, 0);

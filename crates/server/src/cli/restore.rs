@@ -143,11 +143,11 @@ impl Args {
             ensure!(*found == wanted, "the backup is from cluster {found}, not {wanted}");
         }
         let old = backup.header().members.clone();
-        // A drill has other addresses, and runs beside the old cluster.
-        let is_old_member = old.iter().any(|it| it.id == id && (it.http == http || it.rpc == rpc));
-        if is_old_member
+        // A drill has other addresses, and runs beside the old cluster. The ID says nothing, because
+        // `cluster replace` changes it.
+        if let Some(member) = old.iter().find(|it| it.http == http || it.rpc == rpc)
             && !beginning.ignore_running_voters
-            && let Some(sign) = running_voters::find(&old, id).await
+            && let Some(sign) = running_voters::find(&old, member.id).await
         {
             say(format_args!(
                 "tenure: nothing was done: the old cluster is still serving, because {sign}. A \
