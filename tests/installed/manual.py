@@ -21,7 +21,7 @@ def blocks(page, heading):
     """The indented blocks of a section of a page in docs/operate."""
     text = (ROOT / "docs/operate" / page).read_text()
     section = re.split(r"\n#+ ", re.split(rf"\n#+ {re.escape(heading)}\n", text)[1])[0]
-    return re.findall(r"(?m)(?:^    .*\n)+", section)
+    return re.findall(r"(?m)(?:^    .*\n)+", "".join(section.split("```")[::2]))
 
 
 def version(packages):

@@ -1,8 +1,9 @@
 """The manual's procedures with the Helm chart, on a real kubelet."""
 
+import json
 import subprocess
 
-from manual import NEW, OLD, blocks, kubernetes, version
+from manual import NEW, OLD, ROOT, blocks, kubernetes, version
 
 # One node of two cores, which would not hold the default requests.
 VALUES = "spread.hosts=preferred,resources.requests.cpu=100m,resources.requests.memory=256Mi"
@@ -57,6 +58,32 @@ def test_install_upgrade_and_restore():
 
         a_failed_backup_keeps_its_log(operator)
         a_leaked_secret_stays_invalid(operator)
+
+
+def test_three_sites_are_one_cluster():
+    regions = ("eu", "us", "ap")
+    functions, install, retire_founder = blocks("sites.md", "Install three sites")
+    values = (ROOT / "docs/operate/sites.md").read_text().split("```")[1].removeprefix("yaml")
+    values = values.replace("registry.example", "local")
+    with kubernetes() as operator:
+        unpack(operator, NEW)
+        requests = "resources: { requests: { cpu: 100m, memory: 256Mi } }"
+        (operator.home / "sites.yaml").write_text(values + requests)
+        for region in regions:
+            operator.run(
+                f"kubectl create namespace {region}\n"
+                f"kubectl config set-context {region} --cluster=c --user=u --namespace={region}"
+            )
+        operator.profile = functions + "".join(blocks("sites.md", "Connect"))
+        operator.run(install)
+        operator.until("tenure cluster health --strict")
+        operator.run(retire_founder)
+        status = json.loads(operator.run("tenure cluster status -o json"))
+        voters = [it["region"] for it in status["members"] if it["role"] != "learner"]
+        assert sorted(voters) == sorted(regions)
+        for region in regions:
+            only = f"TENURE_ENDPOINTS=tenure-0.{region}.tenure.example.com:7601"
+            assert operator.run(f"{only} TENURE_REGION={region} {SEND} {region}").startswith("eu")
 
 
 def a_failed_backup_keeps_its_log(operator):
