@@ -15,7 +15,6 @@ mod combined;
 mod links;
 mod mtu;
 mod overload;
-mod status;
 
 use cluster::{Cluster, ms, within};
 use futures_util::future::join_all;
