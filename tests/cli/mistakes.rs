@@ -188,3 +188,24 @@ fn status_and_health_show_the_hold_while_it_lasts() {
     eventually("the hold ends", READY_WITHIN, || shows_hold("health").filter(|shows| !shows));
     assert_eq!(acquire(&node.http, "new").status, 200);
 }
+
+/// Raft publishes its metrics on another thread than the one that applies entries.
+#[test]
+fn the_status_never_shows_an_applied_index_above_the_committed_one() {
+    let cluster = Cluster::of(1);
+    let address = cluster.node(1).http.as_str();
+    std::thread::scope(|threads| {
+        let writers = ["a", "b"].map(|name| {
+            threads.spawn(move || {
+                for number in 0..1000 {
+                    token(&acquire(address, &format!("{name}{number}")));
+                }
+            })
+        });
+        while !writers.iter().all(|writer| writer.is_finished()) {
+            let answer = http::get(address, "/v1/cluster").unwrap();
+            let index = |name: &str| answer.body()[name].as_u64().unwrap();
+            assert!(index("applied_index") <= index("committed_index"), "{}", answer.body());
+        }
+    });
+}
