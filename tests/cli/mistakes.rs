@@ -209,3 +209,25 @@ fn the_status_never_shows_an_applied_index_above_the_committed_one() {
         }
     });
 }
+
+#[test]
+fn a_node_does_not_join_through_others_that_are_not_members_yet() {
+    let (cluster, home) = (Cluster::of(1), tempfile::tempdir().unwrap());
+    let mut status = http::get(&cluster.node(1).http, "/v1/cluster").unwrap().body();
+    status["members"] = Value::Array(Vec::new());
+    let body = status.to_string();
+    let head = format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}", body.len());
+    let newcomer = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = newcomer.local_addr().unwrap();
+    std::thread::spawn(move || {
+        let response = format!("{head}\r\n\r\n{body}");
+        for mut socket in newcomer.incoming().flatten() {
+            drop(socket.read(&mut [0; 4096]).and_then(|_| socket.write_all(response.as_bytes())));
+        }
+    });
+    let (free, join) = (Ports::draw(), format!("{address},{address}"));
+    let (http, rpc) = (free.http(1), free.rpc(1));
+    let own = ["--data-dir", text(home.path()), "--id", "2", "--http", &http, "--rpc", &rpc];
+    let (code, _, said) = run(&[&["server", "--join", &join][..], &own].concat());
+    assert!(code != 0 && said.contains("is not a member of a cluster yet"), "{code} {said}");
+}

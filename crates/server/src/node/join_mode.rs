@@ -31,7 +31,13 @@ pub(crate) async fn join_mode(config: &Config) -> anyhow::Result<(Option<String>
             }
             let client = &http::Client::default();
             let asked = addresses.iter().map(|address| {
-                Box::pin(async move { anyhow::Ok((address, join::status(client, address).await?)) })
+                Box::pin(async move {
+                    let status = join::status(client, address).await?;
+                    // A list may name other nodes that are still joining.
+                    let is_member = addresses.len() == 1 || !status.members.is_empty();
+                    ensure!(is_member, "{address} is not a member of a cluster yet");
+                    anyhow::Ok((address, status))
+                })
             });
             let ((address, status), _) = select_ok(asked).await?;
             if let Some(wanted) = &config.cluster_id {
