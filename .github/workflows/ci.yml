@@ -34,6 +34,8 @@ jobs:
           key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'tests/releases/**') }}
           restore-keys: ${{ runner.os }}-
       - run: rustup toolchain install
+      # Without user namespaces, several tests skip themselves.
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run ${{ github.ref_type == 'tag' && '--full' || '' }}
 
   advisories:
@@ -121,6 +123,8 @@ jobs:
         with:
           path: target/builds
       - run: scripts/package/merge target/artifacts target/builds/*
+      # Rootless buildah needs user namespaces.
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: scripts/package/push "ghcr.io/$GITHUB_REPOSITORY" target/artifacts
         env:
           REGISTRY_USER: ${{ github.actor }}
