@@ -53,7 +53,8 @@ class Sites(Workstation):
 
         def voters(region: str) -> list[tuple[str, str]]:
             members = self.tenure(f"cluster status {through(region)}")["members"]
-            return sorted((it.get("region"), it["rpc"]) for it in members if is_voter(it["role"]))
+            voting = (it for it in members if is_voter(it["role"]))
+            return sorted((str(it.get("region")), it["rpc"]) for it in voting)
 
         for region in REGIONS:
             eventually(f"{region} sees the voters", lambda: voters(region) == wanted)  # noqa: B023
