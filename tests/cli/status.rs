@@ -203,6 +203,11 @@ fn the_steps_after_a_restore_make_a_whole_cluster() {
         }
     }
     assert_eq!(json_of(&run(&http, "cluster health -o json"))["voters"], 3, "{said}");
+    // The doctor asks node 3, which can become a voter before it has the restored state.
+    eventually("node 3 has the restored state", READY_WITHIN, || {
+        let status = http::get(&old.node(3).http, "/v1/cluster").ok()?.body();
+        status["incarnation"].is_string().then_some(())
+    });
     let doctor = tenure(&["doctor"]).args(&old.node(2).command[2..]).output().unwrap();
     assert!(text(&doctor.stdout).contains("restored or recovered without it"), "{doctor:?}");
 }
