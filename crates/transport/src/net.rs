@@ -48,7 +48,12 @@ pub struct Socket {
 pub struct ReadHalf(Box<dyn AsyncRead + Send + Sync + Unpin>);
 
 /// The writing half of a connection.
-pub struct WriteHalf(Box<dyn AsyncWrite + Send + Sync + Unpin>, usize);
+pub struct WriteHalf(Writer);
+
+struct Writer {
+    stream: Box<dyn AsyncWrite + Send + Sync + Unpin>,
+    segment_bytes: usize,
+}
 
 /// The maximum segment size on Ethernet, for connections that do not know their own.
 const DEFAULT_SEGMENT: usize = 1460;
@@ -57,7 +62,7 @@ impl WriteHalf {
     /// The payload of a full packet in bytes: TCP's maximum segment size when the connection began.
     #[must_use]
     pub fn segment_bytes(&self) -> usize {
-        self.1
+        self.0.segment_bytes
     }
 }
 
@@ -67,11 +72,12 @@ impl Socket {
         read: impl AsyncRead + Send + Sync + Unpin + 'static,
         write: impl AsyncWrite + Send + Sync + Unpin + 'static,
     ) -> Self {
-        Self { read: ReadHalf(Box::new(read)), write: WriteHalf(Box::new(write), DEFAULT_SEGMENT) }
+        let writer = Writer { stream: Box::new(write), segment_bytes: DEFAULT_SEGMENT };
+        Self { read: ReadHalf(Box::new(read)), write: WriteHalf(writer) }
     }
 
     pub(crate) fn with_segment(mut self, bytes: usize) -> Self {
-        self.write.1 = bytes;
+        self.write.0.segment_bytes = bytes;
         self
     }
 }
@@ -133,7 +139,7 @@ impl AsyncWrite for WriteHalf {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        Pin::new(&mut self.0.stream).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -141,19 +147,19 @@ impl AsyncWrite for WriteHalf {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(context, slices)
+        Pin::new(&mut self.0.stream).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.0.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.0.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.0.stream).poll_shutdown(context)
     }
 }
 
