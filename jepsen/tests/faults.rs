@@ -9,6 +9,8 @@ use tempfile::TempDir;
 use tenure_jepsen::process::binary;
 use tenure_jepsen::seed;
 
+use crate::skips::report_skip;
+
 const VALID: i32 = 0;
 const INVALID: i32 = 1;
 const NOT_TESTED: i32 = 2;
@@ -40,12 +42,16 @@ fn one_fault(nemesis: &str) {
         );
         eprintln!("{printed}");
         if output.status.code() == Some(VALID) {
+            if nemesis == "sync-error" && !printed.contains("isolation: root") {
+                report_skip("only root's disks lose unsynced data after the error");
+            }
             return assert_results_are_stored(&store);
         }
         assert_eq!(output.status.code(), Some(NOT_TESTED), "{printed}");
-        let fault = &verdict(store.path())["faults"][nemesis];
+        let verdict = verdict(store.path());
+        let fault = &verdict["faults"][nemesis];
         if fault["skipped"].as_u64() > Some(0) && fault["installed"].is_null() {
-            return;
+            return report_skip(&verdict["not_tested"].to_string());
         }
     }
     panic!("no run with {nemesis} has tested enough");
@@ -92,6 +98,9 @@ fn a_run_with_lying_disks_is_invalid() {
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let verdict = verdict(store.path());
     let skipped = verdict["faults"]["lying-disk"]["skipped"].as_u64() > Some(0);
+    if skipped {
+        report_skip(&verdict["not_tested"].to_string());
+    }
     let expected = if skipped { NOT_TESTED } else { INVALID };
     assert_eq!(output.status.code(), Some(expected), "{stdout}");
 }

@@ -14,3 +14,5 @@ mod faults;
 mod kill;
 mod locks;
 mod preload;
+#[path = "../../tests/skips/report.rs"]
+mod skips;

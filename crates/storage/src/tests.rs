@@ -15,6 +15,8 @@ mod node;
 mod opening;
 mod power_cut;
 mod reference;
+#[path = "../../../tests/skips/report.rs"]
+pub(crate) mod skips;
 mod snapshots;
 mod state;
 mod threads;

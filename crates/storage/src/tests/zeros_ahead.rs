@@ -10,6 +10,7 @@ use tenure_state_machine::{ClusterVersion, Command, Entry};
 use super::crash_images::{copy, newest, result};
 use super::generate::{Rng, log_id, normal, rng};
 use super::node::Node;
+use super::skips::report_skip;
 use crate::{Disk, LogEntry};
 
 const SMALL: usize = 2000;
@@ -53,13 +54,21 @@ fn zeros(dir: &TempDir) -> usize {
     fs::read(newest(dir.path())).unwrap().iter().rev().take_while(|byte| **byte == 0).count()
 }
 
-/// A directory on ext4 or XFS, if this machine has one. `/tmp` is often in memory.
+/// A directory on ext4 or XFS, or else the test is reported as skipped.
 fn on_disk() -> Option<TempDir> {
-    let dirs = [tempfile::tempdir(), tempfile::tempdir_in("/var/tmp")];
-    dirs.into_iter().flatten().find(|dir| {
+    let mut parents = vec![std::env::temp_dir()];
+    if std::env::var_os("TMPDIR").is_none() {
+        // `/tmp` is often in memory.
+        parents.push("/var/tmp".into());
+    }
+    let found = parents.iter().flat_map(tempfile::tempdir_in).find(|dir| {
         let kind = std::process::Command::new("stat").arg("-fc%T").arg(dir.path()).output();
         kind.is_ok_and(|kind| matches!(&kind.stdout[..], b"ext2/ext3\n" | b"xfs\n"))
-    })
+    });
+    if found.is_none() {
+        report_skip("TMPDIR is not on ext4 or XFS");
+    }
+    found
 }
 
 #[tokio::test]
@@ -93,7 +102,8 @@ async fn zeros_stop_while_groups_are_large() {
 
 #[tokio::test]
 async fn there_are_no_zeros_while_a_rollback_is_possible() {
-    let (Some(older), Some(raising)) = (on_disk(), on_disk()) else { return };
+    let Some(older) = on_disk() else { return };
+    let raising = on_disk().unwrap();
     assert_eq!(Log::of_version(9, older).await.write(SMALL).await, 0);
     assert_eq!(Log::raising(10, raising).await.write(SMALL).await, 0);
 }
@@ -108,7 +118,9 @@ async fn there_are_no_zeros_near_the_disk_reserve() {
 
 #[tokio::test]
 async fn there_are_no_zeros_on_other_file_systems() {
-    let Ok(dir) = tempfile::tempdir_in("/dev/shm") else { return };
+    let Ok(dir) = tempfile::tempdir_in("/dev/shm") else {
+        return report_skip("/dev/shm is not writable");
+    };
     assert_eq!(Log::of_version(10, dir).await.write(SMALL).await, 0);
 }
 

@@ -1,0 +1,51 @@
+"""A pytest plugin that prints each skipped test, and appends it to the file in TENURE_TEST_SKIPS.
+
+To keep a skip that does not depend on the machine out of that report, begin its reason with
+"by design: ".
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import pytest
+
+# Patterns for a whole "NAME: REASON". Released suites have most of these, and cannot be reworded.
+BY_DESIGN = (
+    r".*: (by design|excluded): .*",
+    r"chart/test_object_storage.py.*: slow",
+    r"clients/test_generated.py.*: no generated case is selected",
+    r"clients/test_rotation.py.*: java-servlet has no client of its own",
+    r"clients/test_scenarios.py.*: [\w-]+ cannot [^:]+: .*",
+    r"frameworks/.*: none of its applications is in TENURE_APPS",
+    r"queues/.*: (only .ci/run --full plays it|the other scenarios include it)",
+    r"releases/test_edited.py.*: no test has been edited or deleted",
+    r"releases/test_install.py.*: it builds the client and its dependencies again",
+    r"releases/test_interface.py.*: the last release has the types of the earlier ones",
+    # Its only assumption selects a dialect.
+    r"tenure.spring.LockedReceiptTest\b.*[Aa]ssumption.*",
+)
+
+
+def report_skip(name: str, reason: str) -> None:
+    line = " ".join(f"{name}: {reason}".split())
+    if any(re.fullmatch(pattern, line) for pattern in BY_DESIGN):
+        return
+    print(f"skipped: {line}")
+    if path := os.environ.get("TENURE_TEST_SKIPS"):
+        with open(path, "ab", buffering=0) as file:
+            file.write(f"{line}\n".encode())
+
+
+def pytest_terminal_summary(
+    terminalreporter: pytest.TerminalReporter, config: pytest.Config
+) -> None:
+    # An xdist worker sends its reports to the controller.
+    if hasattr(config, "workerinput"):
+        return
+    for report in terminalreporter.stats.get("skipped", []):
+        _, _, reason = report.longrepr
+        report_skip(f"{config.rootpath.name}/{report.nodeid}", reason.removeprefix("Skipped: "))
