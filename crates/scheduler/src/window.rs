@@ -4,6 +4,7 @@
 //! The number of entries covers the round trip to the quorum. Their bytes are limited to what the links
 //! have shown that they commit within a target delay.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use tenure_state_machine::limits::ENTRY_BYTES;
@@ -40,7 +41,8 @@ pub(crate) struct Window {
     /// The maximum of `shares`.
     pub(crate) size: usize,
     shares: usize,
-    entries: usize,
+    /// When each entry in flight was sent, oldest first.
+    entries: VecDeque<Duration>,
     max_bytes: usize,
     /// What `max_bytes` is when nothing has been measured lately.
     initial_bytes: usize,
@@ -63,6 +65,8 @@ pub(crate) struct Sent {
     bytes: usize,
     /// The bytes that had to commit for this entry to commit, including its own.
     with_earlier: usize,
+    /// How long the oldest of those bytes had already been in flight.
+    head_start: Duration,
     at: Duration,
 }
 
@@ -71,7 +75,7 @@ impl Default for Window {
         Self {
             size: MIN_ENTRIES * ENTRY_BYTES,
             shares: 0,
-            entries: 0,
+            entries: VecDeque::new(),
             max_bytes: INITIAL_BYTES,
             initial_bytes: INITIAL_BYTES,
             measured_until: Duration::ZERO,
@@ -117,7 +121,8 @@ impl Window {
             return Some(self.progressed + STUCK);
         }
         // A second entry keeps the link busy while the first one commits.
-        let limit = if self.entries > 1 { self.max_bytes } else { self.max_bytes.max(ENTRY_BYTES) };
+        let limit =
+            if self.entries.len() > 1 { self.max_bytes } else { self.max_bytes.max(ENTRY_BYTES) };
         (self.bytes >= limit).then(|| self.progressed + STUCK_ON_BYTES)
     }
 
@@ -133,23 +138,27 @@ impl Window {
     pub(crate) fn send(&mut self, share: usize, bytes: usize, now: Duration) -> Sent {
         assert!(!self.is_full(), "the window is bounded");
         self.shares += share;
-        self.entries += 1;
+        let head_start = now.saturating_sub(*self.entries.front().unwrap_or(&now));
+        self.entries.push_back(now);
         self.bytes += bytes;
         self.progressed = now;
-        Sent { share, bytes, with_earlier: self.bytes, at: now }
+        Sent { share, bytes, with_earlier: self.bytes, head_start, at: now }
     }
 
     pub(crate) fn finish(&mut self, sent: Sent, is_committed: bool, now: Duration) {
         self.shares -= sent.share;
-        self.entries -= 1;
+        if let Some(index) = self.entries.iter().position(|at| *at == sent.at) {
+            self.entries.remove(index);
+        }
         self.bytes -= sent.bytes;
         self.progressed = now;
         if is_committed {
-            self.measure(sent.with_earlier, now.saturating_sub(sent.at), now);
+            self.measure(&sent, now);
         }
     }
 
-    fn measure(&mut self, bytes: usize, delay: Duration, now: Duration) {
+    fn measure(&mut self, sent: &Sent, now: Duration) {
+        let (bytes, delay) = (sent.with_earlier, now.saturating_sub(sent.at));
         self.recent_delay = delay.max(self.recent_delay - self.recent_delay / DECAY);
         let target = self.base_delay.max(self.sync) * 2 + QUEUEING;
         let within_target = scaled(bytes, target, delay);
@@ -164,7 +173,10 @@ impl Window {
         }
         self.measured_until = now + MEASURED_FOR;
         if delay <= target {
-            self.max_bytes = self.max_bytes.max(within_target);
+            // The earlier entries may have almost committed when this one was sent, so its own delay
+            // can make a slow link look fast. That delay alone restores at most the initial limit.
+            let proven = scaled(bytes, target, delay.max(sent.head_start));
+            self.max_bytes = self.max_bytes.max(within_target.min(INITIAL_BYTES)).max(proven);
         } else {
             self.max_bytes = self.max_bytes.min(within_target).max(MIN_BYTES);
         }

@@ -206,3 +206,18 @@ fn the_window_grows_again_after_one_stall_although_it_is_never_empty() {
     }
     assert_eq!(largest, 256);
 }
+
+#[test]
+fn a_small_entry_behind_an_almost_committed_one_does_not_inflate_the_window() {
+    // 3 MB per second, so the initial window is already more than the link needs.
+    let mut leader = Leader::new();
+    leader.submit(vec![complete("a", 1, MB / 2)]);
+    leader.send().unwrap();
+    leader.now += ms(150);
+    queue(&mut leader, 1);
+    leader.flush().unwrap();
+    leader.now += ms(5);
+    (0..2).for_each(|_| drop(leader.commit()));
+    (2..=20).for_each(|token| _ = leader.submit(vec![complete("a", token, MB)]));
+    assert_eq!(std::iter::from_fn(|| leader.flush()).count(), 3);
+}
