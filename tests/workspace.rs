@@ -15,7 +15,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// The crates of this workspace, each with those that it may depend on.
-const INNER: [(&str, &[&str]); 21] = [
+const INNER: [(&str, &[&str]); 22] = [
     ("tenure-state-machine", &[]),
     ("tenure-scheduler", &["tenure-state-machine"]),
     ("tenure-console", &[]),
@@ -91,6 +91,8 @@ const INNER: [(&str, &[&str]); 21] = [
     ("tenure-checkers", &["tenure-api", "tenure-state-machine"]),
     ("tenure-ioctl", &[]),
     ("tenure-preload", &[]),
+    // Only a dev-dependency: it would make the secrets of a node predictable.
+    ("tenure-seed", &[]),
     (
         "tenure-simulation",
         &[
@@ -292,15 +294,19 @@ fn the_state_machine_is_pure() {
 /// The text of each source file of these crates. Paths begin at `crates/`.
 fn sources(crates: &[&str]) -> BTreeMap<String, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
-    let mut folders: Vec<PathBuf> = crates.iter().map(|name| root.join(name).join("src")).collect();
+    sources_in(&root, crates.iter().map(|name| root.join(name).join("src")).collect())
+}
+
+/// The text of each source file in these folders. Paths begin at `root`.
+fn sources_in(root: &Path, mut folders: Vec<PathBuf>) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).unwrap() {
             let path = entry.unwrap().path();
-            if path.is_dir() {
+            if path.is_dir() && !path.ends_with("target") && !path.ends_with("node_modules") {
                 folders.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let name = path.strip_prefix(&root).unwrap().to_str().unwrap();
+                let name = path.strip_prefix(root).unwrap().to_str().unwrap();
                 found.insert(name.to_owned(), std::fs::read_to_string(&path).unwrap());
             }
         }
@@ -380,6 +386,29 @@ fn the_write_path_has_no_import_cycle() {
             assert!(rank(&used).is_some_and(|used| used < own), "{file} may not use {used}");
         }
     }
+}
+
+#[test]
+fn every_test_with_paused_time_has_a_seed() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let sources = sources_in(root, ["crates", "jepsen", "tests"].map(|it| root.join(it)).into());
+    let is_seeded = |path: &str| {
+        let folders = Path::new(path).ancestors().skip(1);
+        let mut roots = folders.flat_map(|it| [it.join("lib.rs"), it.join("main.rs")]);
+        let crate_root = roots.find_map(|it| sources.get(it.to_str().unwrap()));
+        let mut lines = crate_root.into_iter().chain([&sources[path]]).flat_map(|it| it.lines());
+        // The simulator has its own seeds.
+        lines.any(|line| ["use tenure_seed as _;", "mod entropy;"].contains(&line))
+    };
+    let pauses = |source: &str| {
+        let imports_pause = |line: &str| line.contains("time::{") && line.contains("pause");
+        ["start_paused", "time::pause"].iter().any(|word| source.contains(word))
+            || source.lines().any(imports_pause)
+    };
+    let paused = sources.keys().filter(|path| *path != file!() && pauses(&sources[*path]));
+    let (seeded, unseeded): (Vec<_>, Vec<_>) = paused.partition(|path| is_seeded(path));
+    assert!(unseeded.is_empty(), "add `use tenure_seed as _;` to the crate roots of {unseeded:?}");
+    assert!(!seeded.is_empty());
 }
 
 #[test]

@@ -125,3 +125,6 @@ pub use steady::Steady;
 pub use system::{Acquired, Expiring, LEASE_MS, SCOPE, System, TTL_MS, fresh_key};
 pub use tally::{Tally, rounded};
 pub use waiters::Waiters;
+
+#[cfg(test)]
+use tenure_seed as _;

@@ -269,3 +269,6 @@ pub use tenure_transport::{
 pub use value::codec::{Codec, CodecError};
 pub use value::fingerprint::portable_fingerprint;
 pub use value::key::Key;
+
+#[cfg(test)]
+use tenure_seed as _;

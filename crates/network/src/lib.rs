@@ -114,3 +114,6 @@ pub use router::audit::{AuditEvent, AuditLog, AuditOutcome};
 pub use router::lost_admin::LostAdmin;
 pub use security::Security;
 pub use time::calendar::date_of;
+
+#[cfg(test)]
+use tenure_seed as _;

@@ -167,3 +167,6 @@ pub use types::{
     Applied, AppliedAnswers, LogEntry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig,
     Vote,
 };
+
+#[cfg(test)]
+use tenure_seed as _;

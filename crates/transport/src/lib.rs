@@ -50,3 +50,6 @@ pub use error::{ConnectionError, NotSent};
 pub use memory::Memory;
 pub use net::{Accepting, Dialler, Dialling, Listener, ReadHalf, Resolving, Socket, WriteHalf};
 pub use tcp::Tcp;
+
+#[cfg(test)]
+use tenure_seed as _;

@@ -17,6 +17,7 @@ use tenure_api::frame::{
     Ask, ClientFrame, Consistency, FRAME_BYTES, IN_FLIGHT, Reply, Request, ServerFrame,
 };
 use tenure_api::handshake::{self, Build, Hello, MAGIC, PROTOCOLS, Role, Welcome};
+use tenure_seed as _;
 use tenure_state_machine::{Command, Complete, Name, Payload, Token, Versions};
 use tenure_transport::wire::{self, Broken, Frames};
 use tenure_transport::{

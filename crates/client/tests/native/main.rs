@@ -21,3 +21,5 @@ mod node;
 mod once;
 mod timing;
 mod withdrawals;
+
+use tenure_seed as _;

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tenure_api::frame::{Ask, Change, Reply};
 use tenure_api::handshake::{self, Hello, MAGIC, Role};
-use tenure_network::clock::RealClock;
+use tenure_network::clock::{Clock, RealClock};
 use tenure_network::{Config, JoinMode, Node, Policy, Profile, Security, Setup};
 use tenure_state_machine::{Acquire, Answer, Attempt, Command, Complete, Holder, Name, Payload};
 use tenure_storage::{Disk, Member, SimulatedDisk};
@@ -43,6 +43,32 @@ pub(crate) struct Cluster {
     syncs: Arc<Mutex<BTreeMap<u64, Duration>>>,
     reads: Arc<Mutex<BTreeMap<u64, Duration>>>,
     links: Arc<Links>,
+    uptime: Arc<RealClock>,
+}
+
+/// [`RealClock`] takes its boot time and its date from the kernel, even while tokio's time is paused.
+#[derive(Debug)]
+struct PausedClock {
+    node: RealClock,
+    machine: Arc<RealClock>,
+}
+
+impl Clock for PausedClock {
+    fn now(&self) -> Duration {
+        self.node.now()
+    }
+
+    fn boot(&self) -> Duration {
+        self.machine.now()
+    }
+
+    fn sleep_until(&self, at: Duration) -> BoxFuture<'static, ()> {
+        self.node.sleep_until(at)
+    }
+
+    fn unix_ms(&self) -> u64 {
+        1_700_000_000_000 + u64::try_from(self.boot().as_millis()).unwrap()
+    }
 }
 
 fn member(id: u64) -> Member {
@@ -99,7 +125,10 @@ impl Cluster {
                 open_metrics: true,
                 ..self.config.clone()
             },
-            clock: Arc::new(RealClock::default()),
+            clock: Arc::new(PausedClock {
+                node: RealClock::default(),
+                machine: Arc::clone(&self.uptime),
+            }),
             net: Arc::new(Interface(id, Arc::clone(&self.links))),
             security: Security::default(),
             rpc: self.links.memory.listen(&member(id).rpc),

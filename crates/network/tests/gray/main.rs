@@ -15,12 +15,15 @@ mod combined;
 mod links;
 mod mtu;
 mod overload;
+#[cfg(target_os = "linux")]
+mod seed;
 
 use cluster::{Cluster, ms, within};
 use futures_util::future::join_all;
 use links::Link;
 use openraft::async_runtime::WatchReceiver;
 use tenure_network::{Config, Profile};
+use tenure_seed as _;
 use tokio::time::{Instant, sleep};
 
 const MB: usize = 1_000_000;
@@ -59,7 +62,7 @@ enum Fault {
 async fn costs_nothing(config: Config, fault: Fault, sick: u64) {
     let (grace, link) = match (config.profile, fault) {
         (Profile::Wan, _) => (15, FAR),
-        // The successor may have to be elected, and these runs have no seed: votes can be split.
+        // The successor may have to be elected, and votes can be split.
         (_, Fault::Thin) => (10, Link::default()),
         _ => (5, Link::default()),
     };
