@@ -27,7 +27,8 @@ impl Node {
         mode: JoinMode,
     ) -> Result<(), StartError> {
         let initialized = self.raft.is_initialized().await;
-        if initialized.map_err(|error| StartError::Raft(error.to_string()))? {
+        let is_initialized = initialized.map_err(|error| StartError::Raft(error.to_string()))?;
+        if is_initialized {
             // A copied disk is checked first. Otherwise it would count as outdated, and the operator
             // would be advised to remove the member.
             copies::check_runs_once(&self.raft, dialler).await?;
@@ -43,16 +44,25 @@ impl Node {
         } else {
             self.enter_empty(dialler, &mode).await?;
         }
+        match mode {
+            // Raft must get the members before any vote request, because it refuses them after a
+            // vote. It then starts an election, so the activation cannot wait for its response.
+            JoinMode::Bootstrap(members) if !is_initialized => {
+                tokio::join!(biased; self.initialize(members), async { self.activate(dialler) })
+                    .0?;
+            }
+            JoinMode::Bootstrap(_) | JoinMode::None | JoinMode::Join(_) => self.activate(dialler),
+        }
+        Ok(())
+    }
+
+    fn activate(&self, dialler: &PeerDialler) {
         dialler.identity.activate();
         self.raft.runtime_config().elect(true);
         let App { recorder, reporter, members, config, board, .. } = &*self.shared;
         self.spawn(polls::run(Arc::clone(board), self.raft.clone(), dialler.clone()));
         if config.history {
             self.spawn(Arc::clone(recorder).run(Arc::clone(reporter), members.clone()));
-        }
-        match mode {
-            JoinMode::Bootstrap(members) => self.initialize(members).await,
-            JoinMode::None | JoinMode::Join(_) => Ok(()),
         }
     }
 
@@ -107,10 +117,6 @@ impl Node {
     }
 
     async fn initialize(&self, members: BTreeMap<u64, Member>) -> Result<(), StartError> {
-        let is_initialized = self.raft.is_initialized().await;
-        if is_initialized.map_err(|error| StartError::Raft(error.to_string()))? {
-            return Ok(());
-        }
         self.shared.time.bootstrap(self.shared.time.unix_ms());
         match self.raft.initialize(members).await {
             // Another of the first nodes was faster, and this node already has its log.

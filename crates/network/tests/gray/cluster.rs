@@ -71,7 +71,7 @@ impl Clock for PausedClock {
     }
 }
 
-fn member(id: u64) -> Member {
+pub(crate) fn member(id: u64) -> Member {
     Member { http: format!("http:{id}"), rpc: format!("rpc:{id}") }
 }
 
@@ -106,7 +106,7 @@ impl Cluster {
         .await;
     }
 
-    async fn launch(&self, id: u64, admission: JoinMode) -> Node {
+    pub(crate) async fn launch(&self, id: u64, admission: JoinMode) -> Node {
         let syncs = Arc::clone(&self.syncs);
         let sync = move || syncs.lock().get(&id).copied().unwrap_or(ms(1));
         let reads = Arc::clone(&self.reads);
