@@ -38,3 +38,7 @@
 - reason: a success that never used the request's transaction logged no warning
   tests:
     - "fallback.test.ts: after *, requests run on their receipts and skip the cluster"
+
+- reason: it ends Celery with SIGTERM, after which Celery can hang at exit; its replacement sends SIGKILL
+  tests:
+    - "test_queues.py: test_celery_brings_a_message_back_after_a_hard_time_limit"

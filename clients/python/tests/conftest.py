@@ -14,6 +14,7 @@ from cluster import Cluster, find_binary
 from proxy import Proxy
 from tenure import Client
 from tenure._internal.value.defaults import PAUSE_MIN
+from tenure.held import current
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -62,6 +63,14 @@ def few_tries(monkeypatch: pytest.MonkeyPatch) -> None:
 def _warnings_are_logged(caplog: pytest.LogCaptureFixture) -> None:
     """Celery's test worker leaves the root logger at ERROR."""
     caplog.set_level("WARNING", "tenure")
+
+
+@pytest.fixture(autouse=True)
+def _no_lease_stays_current() -> Iterator[None]:
+    """test_stopping.py also interrupts the calls that set and reset this variable."""
+    before = current.get()
+    yield
+    current.set(before)
 
 
 @pytest.fixture

@@ -10,6 +10,7 @@ import json
 import os
 import re
 import runpy
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -136,14 +137,16 @@ def test_celery_brings_a_message_back_after_a_hard_time_limit(
     environment = {**os.environ, "TENURE_ENDPOINTS": tenure_cluster.endpoints[0]}
     environment["PYTHONPATH"] = f"{EXAMPLES}{os.pathsep}{EXAMPLES.parent / 'src'}"
     tries = tenure_cluster.delay(0, "acquire", times=2)
-    with subprocess.Popen([sys.executable, "-c", HANGING], cwd=tmp_path, env=environment) as worker:
+    command = [sys.executable, "-c", HANGING]
+    with subprocess.Popen(command, cwd=tmp_path, env=environment, start_new_session=True) as worker:
         try:
             wait_for((tmp_path / "begun").exists, "the task runs")
             wait_for(lambda: tenure_cluster.fired(tries) == 2, "the message is delivered again")
             tenure_cluster.advance(31)
             wait_for((tmp_path / "delivered").exists, "the next holder runs it")
         finally:
-            worker.terminate()
+            # After SIGTERM, Celery can wait forever for a lock of the process that it has killed.
+            os.killpg(worker.pid, signal.SIGKILL)
 
 
 def test_kafka(tenure_cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
