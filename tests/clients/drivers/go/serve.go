@@ -97,7 +97,10 @@ func sendFile(w http.ResponseWriter, r *http.Request, content []byte) {
 }
 
 func (l *line) middlewareOptions() idempotency.Options {
-	o := idempotency.Options{Lease: l.LeaseMs.duration(), Wait: l.WaitMs.duration(), RunningLimit: l.RunningLimit, ReturnEarly: l.ReturnEarly}
+	o := idempotency.Options{Lease: l.LeaseMs.duration(), RunningLimit: l.RunningLimit, ReturnEarly: l.ReturnEarly}
+	if l.WaitMs != nil {
+		o.Wait = l.WaitMs.duration()
+	}
 	for name, mode := range l.Hooks {
 		enter := func() {
 			if mode == "throw" {
