@@ -15,10 +15,8 @@ EARLY = {"72cc608": ["python"], "cd82e3d": ["python", "rust", "typescript"]}
 PAIRS = [(release, language) for release in RELEASES for language in EARLY.get(release, LANGUAGES)]
 LINES = (HERE / "exceptions.txt").read_text().splitlines()
 EXCEPTIONS = [line.split(" ", 2) for line in LINES if line and not line.startswith("#")]
-
-
-def recorded(release):
-    return (HERE / release / "interface.txt").read_text().splitlines()
+# The commands and routes of all releases. The last release has them all, because none may go.
+RECORDED = (HERE / "interface.txt").read_text().splitlines()
 
 
 def test_only_the_early_releases_have_exceptions():
@@ -28,12 +26,11 @@ def test_only_the_early_releases_have_exceptions():
 
 def test_the_record_of_the_last_release_is_what_its_binary_offers():
     release = os.environ["TENURE_RELEASE"]
-    assert recorded(release) == listing(source_of(release), os.environ["TENURE_RELEASED_BIN"])
+    assert listing(source_of(release), os.environ["TENURE_RELEASED_BIN"]) == RECORDED
 
 
 def test_commands_and_routes_stay():
-    released = {line for release in RELEASES for line in recorded(release)}
-    gone = released - set(listing(ROOT, os.environ["TENURE_BIN"]))
+    gone = set(RECORDED) - set(listing(ROOT, os.environ["TENURE_BIN"]))
     assert not gone, "\n".join(sorted(gone))
 
 
