@@ -1,7 +1,8 @@
 """Finds the client tests of a release that have since been edited or deleted.
 
 A test counts as edited if its code has changed, or a loop around it, or a definition in its file
-that it uses. Comments, whitespace and a move to another file do not count.
+that it uses. Comments, whitespace, a move to another file, and a new name for the test or such a
+definition do not count. A new name in the library does, because the old one must still work.
 """
 
 from __future__ import annotations
@@ -88,10 +89,15 @@ def find_tests(language: str, source: str) -> Iterator[ClientTest]:
     for name, node in found:
         tables = [table for outer in node.ancestors() if (table := outer.field("right"))]
         pending = [attributes_of(node), *(it for part in (node, *tables) for it in tokens_of(part))]
-        tokens, unused = list[str](), dict(definitions)
+        tokens, numbers = list[str](), dict[str, int]()
         while pending:
-            tokens.append(pending.pop())
-            pending += unused.pop(tokens[-1], [])
+            token = pending.pop()
+            is_member = pending[-1:] in (["."], ["::"])
+            if token in definitions and token not in numbers:
+                numbers[token] = len(numbers)
+                pending += definitions[token]
+            if token.strip("\"'`") != name or token in definitions:
+                tokens.append(f"#{numbers[token]}" if token in numbers and not is_member else token)
         yield ClientTest(name, node.text(), tuple(tokens))
 
 

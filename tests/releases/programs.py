@@ -16,6 +16,13 @@ RELEASE = os.environ["TENURE_RELEASE"]
 DRIVERS, APPS = "tests/clients/drivers", "tests/frameworks/apps"
 
 
+def is_unchanged(*patterns: str) -> bool:
+    """Whether these files are as in the release. One build or run then serves for both."""
+    paths = ["--", *patterns]
+    changed = output("git", "diff", "--name-only", RELEASE, *paths)
+    return not changed and not output("git", "ls-files", "--others", "--exclude-standard", *paths)
+
+
 class Tree:
     """A copy of the release's suites. ``clients`` beside them is today's, unless ``released``."""
 
@@ -28,9 +35,12 @@ class Tree:
         (folder / "clients").symlink_to((source if released else ROOT) / "clients")
 
     def build(self, program: str) -> None:
-        """Builds the program in this folder. Today's libraries must have been built."""
+        """Builds the program in this folder. Today's program must have been built."""
         folder = self.folder / program
-        if (folder / "go.mod").exists():
+        if not self.released and is_unchanged(program):
+            shutil.rmtree(folder)
+            folder.symlink_to(ROOT / program)
+        elif (folder / "go.mod").exists():
             # Today's libraries may need other modules than the release's go.sum has.
             name = "app" if program.startswith(APPS) else "driver"
             output("go", "build", "-mod=mod", "-o", name, cwd=folder)
@@ -49,6 +59,9 @@ class Tree:
 
 def rust_driver() -> Path:
     """The binary stands for today's crates, because it contains them."""
+    todays = Path(os.environ["TENURE_BIN"]).with_name("tenure-driver")
+    if todays.exists() and is_unchanged(f"{DRIVERS}/rust"):
+        return todays
 
     def compile_driver(folder: Path) -> None:
         rust.compile_program(source_of(RELEASE) / DRIVERS / "rust/main.rs", folder / "driver")

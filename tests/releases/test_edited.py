@@ -87,6 +87,7 @@ def run_java(tree: Path, selection: Selection) -> None:
     flags = [f"--file={client}/pom.xml", f"--projects={modules}", "--also-make", "--fail-at-end"]
     maven = 'source scripts/setup && maven "$@"'
     output(DATABASES, "bash", "-c", maven, "bash", *flags, "test")
+    output(sys.executable, ROOT / "tests/skips/surefire.py", client)
 
 
 def run_rust(tree: Path, selection: Selection) -> None:
@@ -154,3 +155,5 @@ def test_only_the_edited_tests_are_selected(language: str, tmp_path: Path) -> No
     assert selected(sample.replace("1", "3")) == "a"
     assert selected(sample.replace("2", "3")) == "b"
     assert selected("") == "ab"
+    assert selected(re.sub(r"\b(TestB|test_b|b|table|all|T)\b", r"\1x", sample)) == ""
+    assert selected(sample.replace("f(2", "g(2")) == "b"

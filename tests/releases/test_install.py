@@ -160,6 +160,7 @@ def run(endpoint, tmp_path):
     )
 
 
+@slow
 @pytest.mark.parametrize("source", ["wheel", "clients/python", "crates/client-python"])
 def test_python(run, tmp_path, source):
     pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
@@ -187,6 +188,7 @@ def test_typescript(run, tmp_path, source):
     assert run("node", "main.mjs", source) == ONCE
 
 
+@slow
 @pytest.mark.parametrize("source", ["folder", "git"])
 def test_go(run, tmp_path, source):
     """Runs the commands of the manual. For its git URL, git is sent to this checkout."""

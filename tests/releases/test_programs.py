@@ -15,6 +15,7 @@ import pytest
 from checkouts import ROOT, TARGET, output, source_of
 from languages import go, java, rust, typescript
 from nodes import PATIENCE, Nodes
+from programs import is_unchanged
 
 PYTEST = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider"]
 DATABASES = ROOT / "tests/databases/run"
@@ -39,9 +40,11 @@ def test_python(tree):
     client = tree / "clients/python"
     mypy = [sys.executable, "-m", "mypy", f"--cache-dir={TARGET}/releases/mypy"]
     mypy += ["--follow-imports=silent", "--no-warn-unused-ignores", "--no-warn-redundant-casts"]
-    output(*mypy, "examples", "../../tests/clients/drivers/python", cwd=client)
-    examples = [f"tests/test_queues.py::test_{name}" for name in ("celery", "dramatiq", "kafka")]
-    examples += ["tests/test_docs.py::test_each_example_of_the_readme_runs_alone"]
+    examples = ["tests/test_docs.py::test_each_example_of_the_readme_runs_alone"]
+    # Otherwise the client's own checks and tests cover the same programs.
+    if not is_unchanged("clients/python/examples", "tests/clients/drivers/python"):
+        output(*mypy, "examples", "../../tests/clients/drivers/python", cwd=client)
+        examples += [f"tests/test_queues.py::test_{it}" for it in ("celery", "dramatiq", "kafka")]
     output(*PYTEST, *examples, cwd=client)
 
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from checkouts import HERE, ROOT, TARGET, output, source_of
+from checkouts import HERE, IS_SHORT, ROOT, TARGET, output, source_of
 from nodes import Nodes
 
 PROGRAM = HERE / "python_program.py"
@@ -76,6 +76,7 @@ def test_a_released_program_passes_mypy(released, today, tmp_path):
         python(library, *mypy, "-c", "import tenure; tenure.ending.decide", cwd=tmp_path)
 
 
+@pytest.mark.skipif(IS_SHORT, reason="by design: only a full run builds packages")
 def test_a_released_program_runs_after_pyinstaller(today, tmp_path):
     private = "import tenure.keeper\nfrom tenure.idempotency.gate import Gate\n"
     (tmp_path / "main.py").write_text(private + PROGRAM.read_text())
