@@ -5,18 +5,39 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "23 3 * * 0"
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  ci:
+  # A tag and the weekly run get one job per shard. Any other change gets one plain run.
+  plan:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 5
+    outputs:
+      shards: ${{ steps.list.outputs.shards || '[""]' }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        if: github.ref_type == 'tag' || github.event_name == 'schedule'
+        run: echo "shards=$(grep -o '^[a-z][^ ]*' .ci/shards | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  ci:
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: ${{ fromJSON(needs.plan.outputs.shards) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:
@@ -34,9 +55,13 @@ jobs:
           key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'tests/releases/**') }}
           restore-keys: ${{ runner.os }}-
       - run: rustup toolchain install
-      # Without user namespaces, several tests skip themselves.
+      # Several tests need user namespaces or root, and a skipped test fails the run.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/run ${{ github.ref_type == 'tag' && '--full' || '' }}
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run ${SHARD:+--full "$SHARD"}
+        env:
+          SHARD: ${{ matrix.shard }}
+      # The cache is saved without root.
+      - run: sudo chown -R "$USER" ~/.cache/tenure ~/.cargo
 
   advisories:
     if: github.ref_type == 'tag'

@@ -91,7 +91,7 @@ struct Arguments {
     /// One run after the other for MINUTES minutes: workloads and faults in turn, `--seconds` each
     #[arg(long, value_name = "MINUTES", conflicts_with_all = ["workload", "nemesis", "check"])]
     soak: Option<u64>,
-    /// The four runs that every change must pass
+    /// The four runs that a release must pass
     #[arg(long, conflicts_with_all = ["workload", "nemesis", "check", "soak"])]
     ci: bool,
     /// Give one member of three this fault, and judge the service while it lasts

@@ -1,4 +1,4 @@
-//! Several runs, one after the other: a soak test, or the four runs that every change must pass.
+//! Several runs, one after the other: a soak test, or the four runs that a release must pass.
 //! Each run is a process with its own verdict.
 
 use std::io;
@@ -43,7 +43,7 @@ const WORKLOADS: [Workload; 8] = [
     Workload::Regions,
 ];
 
-/// The runs that every change must pass.
+/// The runs that a release must pass.
 const CI: [(Workload, &[Nemesis]); 4] = [
     (Workload::Lease, &[Nemesis::Partition]),
     (Workload::Durability, &[Nemesis::Kill, Nemesis::PowerCut]),
@@ -62,7 +62,7 @@ struct Ended {
     seed: u64,
 }
 
-/// Runs the four runs that every change must pass.
+/// Runs the four runs that a release must pass.
 pub(crate) fn ci(arguments: &Arguments, seed: u64) -> io::Result<ExitCode> {
     let mut ended = Vec::new();
     for (number, (workload, nemeses)) in (0..).zip(CI) {

@@ -77,6 +77,16 @@ def kafka(folder, port):
     yield [*JAVA, "kafka.Kafka", "properties"], {}
 
 
+# With TENURE_CONSUMERS, only the brokers of those consumers start.
+BROKERS = {
+    rabbitmq: "celery pika spring",
+    redis: "bullmq",
+    nats: "nats",
+    sqs: "sqs",
+    kafka: "confluent batch kafkajs franz-go",
+}
+
+
 def listens(port):
     with socket.socket() as connection:
         return connection.connect_ex(("127.0.0.1", port)) == 0
@@ -93,11 +103,13 @@ def main(command):
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda received, _: sys.exit(128 + received))
     with ExitStack() as stack:
-        started = {}
-        for broker in (rabbitmq, redis, nats, sqs, kafka):
+        started, wanted = {}, set(os.environ.get("TENURE_CONSUMERS", "").split(",")) - {""}
+        for broker, consumers in BROKERS.items():
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             port = free_port()
             os.environ[f"TENURE_TEST_{broker.__name__.upper()}_PORT"] = str(port)
+            if wanted and wanted.isdisjoint(consumers.split()):
+                continue
             for words, variables in broker(folder, port):
                 started[port] = Process(words, folder, variables)
                 stack.callback(started[port].kill)

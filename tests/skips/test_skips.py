@@ -67,5 +67,4 @@ def test_a_rust_file_whose_tests_return_early_reports_skips() -> None:
     early = r"#\[(tokio::)?test.*\n(?:.+\n)?( *)(async )?fn .*\n(\2 .*\n|\n)*?\2 .*\breturn( }|;)"
     files = grep("--files-without-match", "report_skip", "*.rs")
     silent = {file for file in files if re.search(early, (HERE.parents[1] / file).read_text())}
-    # It needs /dev/shm, and zeros_ahead.rs reports if that is missing.
-    assert silent <= {"crates/storage/src/rocks.rs"}
+    assert not silent

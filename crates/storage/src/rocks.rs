@@ -462,7 +462,9 @@ mod tests {
         // procfs refuses to create any file: that does not answer the question.
         assert!(has_direct_io(Path::new("/proc")).is_err());
         // Many kernels do not support direct I/O on this file system.
-        let Ok(path) = tempfile::tempdir_in("/dev/shm") else { return };
+        let Ok(path) = tempfile::tempdir_in("/dev/shm") else {
+            return crate::tests::skips::report_skip("/dev/shm is not writable");
+        };
         let db = RocksDisk::new(1000).open(&path.path().join("db"), Layout::State).unwrap();
         let mut batch = Batch::default();
         batch.put(Family::Records, b"name", b"record".to_vec());
