@@ -57,11 +57,14 @@ jobs:
       - run: rustup toolchain install
       # Several tests need user namespaces or root, and a skipped test fails the run.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      # In a user namespace, root has no rights to another user's files.
+      - run: sudo chown -R root . && chmod o+rx ~ && mkdir -p ~/.cache/tenure && sudo chown -R root ~/.cache/tenure
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run ${SHARD:+--full "$SHARD"}
         env:
           SHARD: ${{ matrix.shard }}
       # The cache is saved without root.
-      - run: sudo chown -R "$USER" ~/.cache/tenure ~/.cargo
+      - if: always()
+        run: sudo chown -R "$USER" . ~/.cache/tenure ~/.cargo
 
   advisories:
     if: github.ref_type == 'tag'

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
 import os
 import shutil
@@ -35,12 +36,16 @@ def cached(name: str, fill: Callable[[Path], object], *inputs: Path) -> Path:
     """A folder that ``fill`` writes once, and again when one of the input files has changed."""
     digest = hashlib.sha256(b"".join(file.read_bytes() for file in inputs)).hexdigest()
     folder = TARGET / "releases" / (f"{name}-{digest[:12]}" if inputs else name)
-    if not (folder / ".complete").exists():
-        for stale in [folder, *(TARGET / "releases").glob(f"{name}-{'?' * 12}")]:
-            shutil.rmtree(stale, ignore_errors=True)
-        folder.mkdir(parents=True)
-        fill(folder)
-        (folder / ".complete").touch()
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with (TARGET / "releases" / f"{name}.lock").open("w") as lock:
+        # Another part may be filling it.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / ".complete").exists():
+            for stale in [folder, *(TARGET / "releases").glob(f"{name}-{'?' * 12}")]:
+                shutil.rmtree(stale, ignore_errors=True)
+            folder.mkdir()
+            fill(folder)
+            (folder / ".complete").touch()
     return folder
 
 

@@ -27,10 +27,13 @@ def traits_of_trial(trial: Any) -> Traits:
 
 def traits_of_test(file: str, function: str, parameters: Mapping[str, object]) -> Traits:
     """Each test runs with each combination of its parameters, except for the application or the
-    subject. Each application and each language runs a test of each file."""
+    subject. Each application runs a test of each file, and each language runs each test."""
     others = dict(parameters)
-    player = others.pop("name", None) or language_of(others.pop("subject", None))
-    return {("case", file, function, repr(others)), ("file", file, player)}
+    application, subject = others.pop("name", None), others.pop("subject", None)
+    return {
+        ("case", file, function, repr(others), language_of(subject)),
+        ("application", file, application),
+    }
 
 
 def sample(tests: Mapping[str, Traits]) -> set[str]:
