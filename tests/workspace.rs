@@ -118,8 +118,25 @@ const INNER: [(&str, &[&str]); 22] = [
     ),
 ];
 
-/// The top-level modules of the two large crates, from the bottom up. Each may use those before it.
-const LAYERS: [(&str, &[&str]); 2] = [
+/// The top-level modules of the large crates, from the bottom up. Each may use those before it.
+const LAYERS: [(&str, &[&str]); 3] = [
+    (
+        "client",
+        &[
+            "value",
+            "events",
+            "call",
+            "lease",
+            "once",
+            "lock",
+            "receipts",
+            "many",
+            "consume",
+            "builder",
+            "blocking",
+            "earlier_names",
+        ],
+    ),
     (
         "network",
         &[
@@ -166,7 +183,11 @@ const LAYERS: [(&str, &[&str]); 2] = [
 ];
 
 /// The files that use a higher layer: which one, and why.
-const UPWARD: [(&str, &str, &str); 2] = [
+const UPWARD: [(&str, &str, &str); 6] = [
+    ("client/src/call/client.rs", "lease", "the client owns the heartbeats and background work"),
+    ("client/src/call/client.rs", "once", "it also owns the queues of concurrent calls"),
+    ("client/src/lease/hold.rs", "once", "a lease withdraws its attempt when it ends"),
+    ("client/src/once/request.rs", "lock", "a request for a lease can wait as a lock does"),
     ("network/src/time/cluster_time/walk.rs", "local_replay", "a model test of both clocks"),
     ("network/src/time/cluster_time/walk.rs", "raft", "that test sends the real messages"),
 ];
@@ -386,6 +407,25 @@ fn the_write_path_has_no_import_cycle() {
             assert!(rank(&used).is_some_and(|used| used < own), "{file} may not use {used}");
         }
     }
+}
+
+#[test]
+fn the_client_has_no_import_cycle() {
+    let imports = |(path, source): (String, String)| {
+        let module = path.trim_start_matches("client/src/").trim_end_matches(".rs");
+        let used = source.lines().filter_map(|line| line.strip_prefix("use crate::"));
+        let used = used.filter_map(|path| Some(path.rsplit_once("::")?.0.to_owned()));
+        (module.replace('/', "::"), used.collect())
+    };
+    let mut left: BTreeMap<String, Vec<String>> =
+        sources(&["client"]).into_iter().map(imports).collect();
+    while let Some((lowest, _)) =
+        left.iter().find(|(_, used)| !used.iter().any(|module| left.contains_key(module)))
+    {
+        let lowest = lowest.clone();
+        left.remove(&lowest);
+    }
+    assert!(left.is_empty(), "these are in a cycle, or import one: {:?}", left.keys());
 }
 
 #[test]

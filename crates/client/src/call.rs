@@ -15,3 +15,4 @@ pub(crate) mod route;
 pub(crate) mod send;
 pub(crate) mod settle;
 mod trace;
+pub(crate) mod wait_log;

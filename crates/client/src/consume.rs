@@ -3,7 +3,6 @@
 
 pub(crate) mod call;
 pub(crate) mod outcome;
-pub(crate) mod wait_log;
 
 use std::time::Duration;
 
@@ -92,6 +91,9 @@ impl<P> Consume<P> {
     /// is busy, for up to three runs. An action that stops early must return an error: once it has
     /// returned `Ok`, it never runs again in this call. If the cluster cannot store that within one
     /// lease period, the call still succeeds: see [`Consumed::recorded`].
+    ///
+    /// The error of a run that has lost its lease or found its receipt busy is not returned. A
+    /// warning names only its type, because `E` need not be printable: log details in the action.
     ///
     /// # Errors
     /// [`ConsumeError`].

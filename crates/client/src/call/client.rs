@@ -25,7 +25,7 @@ use crate::call::route::{CONNECTIONS, Route};
 use crate::call::send::{Failure, SendLimits, send};
 use crate::call::settle::{settle, settle_refusal};
 use crate::call::trace;
-use crate::consume::wait_log::WaitLog;
+use crate::call::wait_log::WaitLog;
 use crate::events::{Event, Events, Observer};
 use crate::lease::background::Background;
 use crate::lease::boottime::{BootTime, RealBootTime};
@@ -239,6 +239,11 @@ impl Client {
             in_doubt: None,
             outage: None,
         })
+    }
+
+    /// Whether a node of the cluster has ever accepted a connection.
+    pub(crate) fn has_reached_node(&self) -> bool {
+        self.route.connector.has_connected.load(Ordering::Relaxed)
     }
 
     /// Time limit for a call with all its retries, not counting a wait.

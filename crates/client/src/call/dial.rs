@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ type Dialled = Result<Arc<Connection>, DialError>;
 pub(super) struct Connector {
     pub(super) config: Config,
     pub(super) credential: Credential,
+    pub(super) has_connected: AtomicBool,
     net: Arc<dyn Dialler>,
     /// The configured cluster, or that of the first node reached. Other clusters are refused.
     cluster_id: OnceLock<String>,
@@ -48,6 +50,7 @@ impl Connector {
         Self {
             config,
             credential,
+            has_connected: AtomicBool::new(false),
             net,
             cluster_id,
             incarnation: Mutex::default(),
@@ -155,6 +158,7 @@ impl Connector {
             });
         }
         self.check_incarnation(&connection)?;
+        self.has_connected.store(true, Ordering::Relaxed);
         Ok(Arc::new(connection))
     }
 

@@ -1,5 +1,7 @@
 //! The steps of one call of `consume`, which the async and the blocking client share.
 
+use std::any::type_name;
+use std::error::Error;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +116,7 @@ impl<P> Call<P> {
                 let cause = self.policy.failed(&lease, Some(&error));
                 lease.end_or_expire(cause).await;
                 // The error's type is opaque, so the lease's state tells what has caused it.
-                match (lost, blocked) {
+                let cause = match (lost, blocked) {
                     (Some(Lost::MaxHold), _) => return Err(ConsumeError::Action(error)),
                     (_, Some(mismatch @ Blocked::Mismatch { .. })) => {
                         return Err(ConsumeError::blocked(mismatch));
@@ -122,7 +124,10 @@ impl<P> Call<P> {
                     (Some(lost), _) => RetryCause::Lost(lost),
                     (None, Some(busy @ Blocked::InProgress)) => RetryCause::Receipt(busy),
                     (None, _) => return Err(ConsumeError::Action(error)),
-                }
+                };
+                let (scope, error_type) = (self.name.scope(), type_name::<E>());
+                warn!(scope, error_type, %cause, "an action failed, and its message will be retried");
+                cause
             }
             Ended::Panicked(panic) => {
                 let cause = self.policy.failed(&lease, None);
@@ -152,14 +157,24 @@ impl<P> Call<P> {
                 Ok(leased) => return Ok(leased),
                 Err(error) => passing(error)?,
             };
-            let log = &self.request.client.shared.wait_log;
-            log.note(self.name.scope(), &obstacle, self.began.elapsed());
+            self.log_wait(&obstacle);
             let is_held = matches!(obstacle, LeaseError::InProgress { retry_after_ms: 1.., .. });
             backoff = if is_held { BACKOFF_MIN } else { BACKOFF_MAX.min(4 * backoff) };
             sleep(backoff.mul_f64(rand::random_range(0.5..1.0)).min(self.left())).await;
             if self.left().is_zero() {
                 return Err(obstacle);
             }
+        }
+    }
+
+    fn log_wait(&self, cause: &LeaseError) {
+        let (client, scope) = (&self.request.client, self.name.scope());
+        let log = &client.shared.wait_log;
+        let may_be_misconfigured = log.is_first_failure() && !client.has_reached_node();
+        if log.note(scope, !ends_by_itself(cause), self.began.elapsed()) || may_be_misconfigured {
+            let causes = std::iter::successors(Some(cause as &dyn Error), |it| (*it).source());
+            let cause = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
+            warn!(scope, %cause, "a message is waiting");
         }
     }
 
@@ -172,6 +187,20 @@ impl<P> Call<P> {
         }
         request
     }
+}
+
+/// A held lease and a failover need nobody's attention.
+fn ends_by_itself(cause: &LeaseError) -> bool {
+    let LeaseError::Call(call) = cause else { return !cause.is_expired() };
+    matches!(
+        call.refusal(),
+        None | Some(
+            Refusal::NoLeader
+                | Refusal::NotLeader { .. }
+                | Refusal::ShuttingDown
+                | Refusal::OutcomeUnknown
+        )
+    )
 }
 
 /// `Ok` for an obstacle that may pass, and `Err` for one that ends the call.

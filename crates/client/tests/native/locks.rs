@@ -16,7 +16,7 @@ use crate::node::{PlayedNode, acquired};
 use crate::withdrawals::start;
 
 /// Runs `test` while the node accepts every command. Returns the commands, too.
-async fn accepting<T>(
+pub(crate) async fn accepting<T>(
     node: &mut PlayedNode,
     test: impl Future<Output = T>,
 ) -> (T, Vec<&'static str>) {

@@ -9,6 +9,7 @@
 
 mod blocked;
 mod calls;
+mod consume;
 mod earlier_names;
 mod early;
 mod endings;
