@@ -272,7 +272,8 @@ func (s *consumption) logWait(cause error) {
 	_, isRefused := as[*RefusedError](cause)
 	busy, isBusy := as[*InProgressError](cause)
 	needsPerson := isRefused || isBusy && busy.Expired || denial.MatchString(cause.Error())
-	if s.client.waitLog.IsDue(s.name.Scope, needsPerson, s.began, time.Now()) {
+	mayBeMisconfigured := s.client.waitLog.IsFirstFailure() && !s.client.cluster.HasResponded.Load()
+	if s.client.waitLog.IsDue(s.name.Scope, needsPerson, s.began, time.Now()) || mayBeMisconfigured {
 		s.client.log().Warn("tenure: a message is waiting", "scope", s.name.Scope, "error", cause)
 	}
 }

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
@@ -53,3 +55,32 @@ def test_a_scope_that_makes_progress_is_not_logged(client: Client, wait_at: Wait
     wait_at(0, 40)
     client.consume("s", "other", print)
     assert wait_at(80) == 0
+
+
+class NotFound(BaseHTTPRequestHandler):
+    timeout = 0.1
+
+    def do_GET(self) -> None:
+        self.send_error(404)
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_the_first_failure_is_logged_if_no_node_has_ever_responded(
+    scheme: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with HTTPServer(("127.0.0.1", 0), NotFound) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        with Client(f"{scheme}://127.0.0.1:{server.server_port}", timeout=0.1) as client:
+            for scope in "ab":
+                with pytest.raises(RetryLater):
+                    client.consume(scope, "k", print, wait=0)
+        server.shutdown()
+    assert [caplog.text.count(f"a message in {scope} is waiting") for scope in "ab"] == [1, 0]
+
+
+def test_a_closed_client_consumes_until_it_is_shut_down(client: Client) -> None:
+    client.close()
+    assert client.consume("s", "a", print).ran
+    client.shutdown()
+    with pytest.raises(RetryLater):
+        client.consume("s", "b", print)

@@ -42,3 +42,28 @@ test("a scope that makes progress is not logged", async (t) => {
   await client.consume("s", "other", nothing);
   assert.equal(await waitAt(80), 0);
 });
+
+for (const hasResponded of [false, true]) {
+  const title = hasResponded
+    ? "an outage is not logged at once after a node has responded"
+    : "the first failure is logged if no node has ever responded, and hides no refusal";
+  test(title, async () => {
+    const node = new Node();
+    const { hello } = node;
+    const warnings: string[] = [];
+    const client = node.client({ log: { info: nothing, warn: (text) => warnings.push(text) } });
+    const fail = (scope: string, timeoutMs?: number) =>
+      assert.rejects(client.consume(scope, "k", nothing, { waitMs: 0, timeoutMs }), RetryLater);
+    if (hasResponded) {
+      await client.consume("a", "first", nothing);
+    }
+    node.hello = node.answers["/v1/acquire"] = () => respond(404, "not found");
+    await fail("a", 50);
+    await fail("b", 50);
+    assert.equal(warnings.length, hasResponded ? 0 : 1);
+    node.hello = hello;
+    node.answers["/v1/acquire"] = () => respond(507, { outcome: "refused", code: "storage_full" });
+    await fail("a");
+    assert.equal(warnings.length, hasResponded ? 1 : 2);
+  });
+}

@@ -4,6 +4,7 @@ package waitlog
 import (
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -12,13 +13,17 @@ const interval = time.Minute
 
 // A Log follows the waits of one client. Its zero value is ready for use.
 type Log struct {
-	mu     sync.Mutex
-	scopes map[string]stall
+	mu        sync.Mutex
+	scopes    map[string]stall
+	hasFailed atomic.Bool
 }
 
 // A stall is the waits of a scope since its last progress. Consumers loop over a short wait, so no
 // single call waits for a minute.
 type stall struct{ since, latest, logged time.Time }
+
+// IsFirstFailure returns true once.
+func (l *Log) IsFirstFailure() bool { return !l.hasFailed.Swap(true) }
 
 // IsDue notes that a call that began at began is waiting, and reports whether to warn of that now.
 func (l *Log) IsDue(scope string, isUrgent bool, began, now time.Time) bool {

@@ -62,6 +62,8 @@ type Cluster struct {
 	singles, lookups lane
 	// ahead is cluster time less [clock.Now], in milliseconds, or nil if it is not known.
 	ahead atomic.Pointer[int64]
+	// HasResponded is set once a node of the cluster has responded.
+	HasResponded atomic.Bool
 	// Telemetry is nil unless the client is instrumented.
 	Telemetry atomic.Pointer[telemetry.Hooks]
 }

@@ -66,6 +66,9 @@ func (c *Cluster) dial(ctx context.Context, node Address) (conn net.Conn, err er
 	case !c.route.admits(hello.answer.ClusterID, hello.answer.Incarnation):
 		err = errOtherCluster
 	}
+	if err == nil {
+		c.HasResponded.Store(true)
+	}
 	if err != nil || closes {
 		conn.Close()
 	}

@@ -10,7 +10,6 @@ import random
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any
-from weakref import WeakKeyDictionary
 
 from tenure import clock
 from tenure._internal.call.client import Limits
@@ -56,13 +55,6 @@ BACKOFF_MAX = 2.0
 """The maximum pause between two attempts, in seconds."""
 DELAY_MIN, DELAY_MAX = 1.0, 5.0
 """The range of :attr:`RetryLater.delay`, in seconds."""
-LOG_INTERVAL = 60.0
-"""The minimum time between two warnings about the waits in one scope, in seconds."""
-
-_logged_at: WeakKeyDictionary[LeaseManager, dict[str, float]] = WeakKeyDictionary()
-_stalls: WeakKeyDictionary[LeaseManager, dict[str, tuple[float, float]]] = WeakKeyDictionary()
-"""For each scope, the start and the latest time of the waits since its last lease or duplicate.
-Consumers loop over a short ``wait``, so no single call waits for a minute."""
 
 
 @dataclass(frozen=True)
@@ -117,7 +109,7 @@ class Consumption:
         finally:
             if self._wait > 0:
                 self._cluster.happened("waited", self._name[0], clock.monotonic() - began)
-        _stalls.get(self._manager, {}).pop(self._name[0], None)
+        self._manager.wait_log.note_progress(self._name[0])
         watch.acquired(answer)
         if isinstance(answer, Replay):
             self._cluster.happened("replayed", self._name[0])
@@ -260,18 +252,12 @@ class Consumption:
             step.end()
 
     def _log_wait(self, cause: TenureError) -> None:
-        now, scope = clock.monotonic(), self._name[0]
+        waits, scope = self._manager.wait_log, self._name[0]
         is_outage = isinstance(cause, (Unavailable, OutcomeUnknown)) and not cause._throttled
-        stalls = _stalls.get(self._manager, {}).copy()
-        stalls = {name: it for name, it in stalls.items() if now - it[1] < LOG_INTERVAL}
-        since = stalls[scope][0] if scope in stalls else now
-        _stalls[self._manager] = {**stalls, scope: (since, now)}
-        if (is_outage or _is_held(cause)) and now - min(since, self._began) < LOG_INTERVAL:
-            return
-        logged = _logged_at.get(self._manager, {})
-        recent = {name: at for name, at in logged.items() if now - at < LOG_INTERVAL}
-        if scope not in recent:
-            _logged_at[self._manager] = {**recent, scope: now}
+        is_urgent = not (is_outage or _is_held(cause))
+        is_due = waits.is_due(scope, self._began, clock.monotonic(), is_urgent=is_urgent)
+        may_be_misconfigured = waits.is_first_failure() and not self._cluster.route.has_responded
+        if is_due or may_be_misconfigured:
             log.warning("a message in %s is waiting: %s", scope, cause)
 
 

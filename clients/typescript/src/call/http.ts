@@ -90,6 +90,7 @@ export class Http {
       const obstacle =
         answer.kind === "failed" ? { ...answer, sent: false } : check(answer, this.#route);
       if (obstacle === undefined) {
+        this.#route.hasResponded = true;
         this.#knownUntil.set(address, performance.now() + KNOWN_MS);
       }
       return obstacle;

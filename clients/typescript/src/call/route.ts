@@ -66,6 +66,8 @@ export interface RouteSettings {
 export class Route {
   /** Changes whenever {@link describe} may give something else. */
   revision = 0;
+  /** Whether a node of the cluster has ever responded. */
+  hasResponded = false;
   /** Whether an endpoint may be a gateway: it was given with `https://`. */
   readonly hasGateway: boolean;
   readonly #endpoints: readonly Address[];

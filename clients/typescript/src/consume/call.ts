@@ -76,6 +76,7 @@ export class Consumers {
    * so no single call waits for a minute.
    */
   readonly #stalls = new Map<string, { since: number; latest: number }>();
+  #hasFailed = false;
 
   constructor(
     readonly cluster: Cluster,
@@ -127,6 +128,14 @@ export class Consumers {
 
   /** Logs what needs a person at once, and what normally passes only after a minute. */
   logWait(scope: string, cause: TenureError, waitedMs: number): void {
+    const mayBeMisconfigured = !this.#hasFailed && !this.cluster.route.hasResponded;
+    this.#hasFailed = true;
+    if (this.#isDue(scope, cause, waitedMs) || mayBeMisconfigured) {
+      this.cluster.log.warn(`a message in ${scope} is waiting: ${String(cause)}`);
+    }
+  }
+
+  #isDue(scope: string, cause: TenureError, waitedMs: number): boolean {
     const passes =
       isHeld(cause) ||
       cause instanceof LeaseLost ||
@@ -134,17 +143,18 @@ export class Consumers {
     const time = performance.now();
     const stalledMs = this.#noteStall(scope, time);
     if (passes && Math.max(waitedMs, stalledMs) < LOG_INTERVAL_MS) {
-      return;
+      return false;
     }
     for (const [logged, at] of this.#loggedAt) {
       if (time - at >= LOG_INTERVAL_MS) {
         this.#loggedAt.delete(logged);
       }
     }
-    if (!this.#loggedAt.has(scope)) {
-      this.#loggedAt.set(scope, time);
-      this.cluster.log.warn(`a message in ${scope} is waiting: ${String(cause)}`);
+    if (this.#loggedAt.has(scope)) {
+      return false;
     }
+    this.#loggedAt.set(scope, time);
+    return true;
   }
 
   /** Returns how long the scope has been stalled. */

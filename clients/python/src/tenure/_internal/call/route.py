@@ -105,6 +105,8 @@ class Route:
         region: str | None = None,
     ) -> None:
         self.near: Near[Address] = Near(region)
+        self.has_responded = False
+        """Whether a node of the cluster has ever responded."""
         self.credential_file: Watched[str] | None = None
         given = items(endpoints if isinstance(endpoints, str) else ",".join(endpoints))
         self._endpoints = [parse(endpoint, tls) for endpoint in given]
@@ -175,6 +177,7 @@ class Route:
     def heard(self, leader: str | None) -> None:
         """Notes the leader's address that came with an answer. Unless it is an endpoint that has
         not failed, it is probed first, so that no call waits for an address that drops packets."""
+        self.has_responded = True
         named = self._named
         if leader is None or not self._follows or named == (leader, self._leader):
             return
@@ -238,7 +241,7 @@ class Route:
             is_later = incarnation is not None and _generation(incarnation) > _generation(known)
             if not is_later:
                 return False
-        self._incarnation = incarnation
+        self._incarnation, self.has_responded = incarnation, True
         return True
 
 

@@ -28,6 +28,7 @@ from tenure._internal.call.dial import probe_leader
 from tenure._internal.call.route import Address
 from tenure._internal.call.steps import Call, Pause
 from tenure._internal.call.task_connections import Connections, resolve_future
+from tenure._internal.call.wait_log import WaitLog
 from tenure._internal.lease import blocks, heartbeat
 from tenure._internal.lease.hold import CLOSING, Holding
 from tenure._internal.lease.pending import Pending
@@ -55,6 +56,7 @@ class LeaseManager:
         """The leases that end with a transaction of their callers, by scope and key."""
         self._by_process: dict[int, _ProcessWork] = {}
         self.is_shut_down = False
+        self.wait_log = WaitLog()
         MANAGERS.add(self)
 
     def _process_work(self, process: int | None = None) -> _ProcessWork:

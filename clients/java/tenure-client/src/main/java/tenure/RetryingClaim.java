@@ -1,5 +1,6 @@
 package tenure;
 
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -142,6 +143,17 @@ final class RetryingClaim {
     }
   }
 
+  private void logWait(TenureException obstacle, boolean passesByItself) {
+    WaitLog log = cluster.waitLog;
+    long stalled = Math.max(log.stalledFor(name.scope(), Time.now()), waitBudget.waited());
+    boolean needsPerson = !passesByItself || stalled >= WaitLog.INTERVAL;
+    boolean mayBeMisconfigured = log.isFirstFailure() && !cluster.wire.hasAnyNodeResponded();
+    if ((needsPerson && log.isDue(name.scope(), Time.now())) || mayBeMisconfigured) {
+      Cluster.LOG.log(
+          Level.WARNING, "a message in " + name.scope() + " is waiting: " + obstacle.getMessage());
+    }
+  }
+
   private void retryAfter(TenureException obstacle, boolean wasDenied) {
     if (answer.isDone()) {
       return;
@@ -149,11 +161,7 @@ final class RetryingClaim {
     boolean isHeld = obstacle instanceof InProgressException held && !held.inProgress().expired();
     boolean isOutage =
         obstacle instanceof UnavailableException || obstacle instanceof OutcomeUnknownException;
-    boolean passesByItself = isHeld || (isOutage && !wasDenied);
-    long stalled = cluster.waitLog.stalledFor(name.scope(), Time.now());
-    if (!passesByItself || Math.max(stalled, waitBudget.waited()) >= WaitLog.INTERVAL) {
-      cluster.waitLog.warn(name.scope(), obstacle);
-    }
+    logWait(obstacle, isHeld || (isOutage && !wasDenied));
     backoff = isHeld ? Defaults.PAUSE_MIN.toNanos() : Math.min(4 * backoff, BACKOFF_MAX);
     pauseFor(
         Math.min(ThreadLocalRandom.current().nextLong(backoff / 2, backoff), waitBudget.left()),

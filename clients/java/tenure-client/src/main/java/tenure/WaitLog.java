@@ -1,16 +1,17 @@
 package tenure;
 
-import java.lang.System.Logger.Level;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicBoolean;
 import tenure.internal.Time;
 
-/** Says why calls of {@code consume} are waiting, once per minute and scope. */
+/** Decides when to warn of waiting calls of {@code consume}: once per minute and scope. */
 final class WaitLog {
   static final long INTERVAL = 60 * Time.SECOND;
 
   private final Map<String, Long> loggedAt = new HashMap<>();
   private final Map<String, Stall> stalls = new HashMap<>();
+  private final AtomicBoolean hasFailed = new AtomicBoolean();
 
   /** The waits of a scope since its last lease or duplicate. */
   private record Stall(long since, long latest) {}
@@ -30,11 +31,9 @@ final class WaitLog {
     stalls.remove(scope);
   }
 
-  void warn(String scope, TenureException obstacle) {
-    if (isDue(scope, Time.now())) {
-      Cluster.LOG.log(
-          Level.WARNING, "a message in " + scope + " is waiting: " + obstacle.getMessage());
-    }
+  /** Returns true once per client. */
+  boolean isFirstFailure() {
+    return !hasFailed.getAndSet(true);
   }
 
   synchronized boolean isDue(String scope, long now) {

@@ -117,6 +117,7 @@ final class Http {
         () -> {
           Exchange obstacle = check(get(address, "/v1/cluster"));
           if (obstacle == null) {
+            route.hasResponded = true;
             knownUntil.put(address, Time.now() + KNOWN_FOR);
           }
           return obstacle;

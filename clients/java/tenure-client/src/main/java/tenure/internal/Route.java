@@ -34,6 +34,10 @@ final class Route {
   private final Map<Address, Long> probeBackoff = new HashMap<>();
 
   private final Set<Address> probing = new HashSet<>();
+
+  /** Whether a node of the cluster has ever responded. */
+  volatile boolean hasResponded;
+
   private int next;
   private Address leader;
   private String leaderName;

@@ -95,6 +95,10 @@ public final class Wire {
                     : new Health(true, found.node() + " is ready"));
   }
 
+  public boolean hasAnyNodeResponded() {
+    return route.hasResponded;
+  }
+
   public boolean hasEndpointsOf(Wire other) {
     return Set.copyOf(route.endpoints()).equals(Set.copyOf(other.route.endpoints()));
   }

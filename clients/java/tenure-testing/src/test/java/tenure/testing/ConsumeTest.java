@@ -4,7 +4,9 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
+import java.net.InetSocketAddress;
 import java.time.Duration;
 import java.util.List;
 import java.util.OptionalLong;
@@ -51,6 +53,32 @@ class ConsumeTest {
   void heal() {
     cluster.clearFaults();
     LOG.setFilter(null);
+  }
+
+  @Test
+  void theFirstFailureIsLoggedIfNoNodeHasEverResponded() throws IOException {
+    List<String> logged = new CopyOnWriteArrayList<>();
+    LOG.setFilter(entry -> !logged.add(entry.getMessage()));
+    HttpServer notFound = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    notFound.start();
+    String endpoint = "127.0.0.1:" + notFound.getAddress().getPort();
+    try (Tenure lost =
+        Tenure.builder().endpoints(endpoint).timeout(Duration.ofMillis(100)).build()) {
+      for (String scope : List.of("a", "b")) {
+        assertThatThrownBy(() -> lost.consume(Name.of(scope, "k"), ONE_TRY, lease -> {}))
+            .isInstanceOf(RetryLaterException.class);
+      }
+    } finally {
+      notFound.stop(0);
+    }
+    tenure.acquire(name);
+    assertThatThrownBy(() -> tenure.consume(name, ONE_TRY, lease -> {}))
+        .isInstanceOf(RetryLaterException.class);
+    assertThat(logged)
+        .filteredOn(it -> it.contains("is waiting"))
+        .singleElement()
+        .asString()
+        .startsWith("a message in a is");
   }
 
   @Test
