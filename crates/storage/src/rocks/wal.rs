@@ -26,6 +26,8 @@
 //!   the length is damaged.
 //! - A killed process can stop at any byte of a sector. Its record then has zeros in place of
 //!   [`END`], which no flipped bit can cause.
+//!
+//! [`verdict::CASES`] states these rules as one table.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -36,11 +38,13 @@ use super::list;
 mod fragment;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 use fragment::{
     BLOCK, FIRST, FULL, HEADER, LAST, MIDDLE, TYPE, block_end, checksum, header, intact, masked,
     sequence,
 };
+use verdict::{Sign, Verdict};
 
 /// A disk writes a sector of this size, in bytes, completely or not at all. Larger units consist of
 /// them.
@@ -68,11 +72,11 @@ pub(super) fn cut_unsynced(dir: &Path) -> io::Result<bool> {
 pub(super) fn ends_unsynced(dir: &Path) -> io::Result<bool> {
     let mut is_torn = false;
     for path in log_files(dir)? {
-        let tail = Tail::of(&mut File::open(path)?, true)?;
-        is_torn = !tail.is_blank();
-        if is_torn && !tail.is_unsynced() {
-            return Ok(false);
-        }
+        is_torn = match Tail::of(&mut File::open(path)?, true)?.verdict() {
+            Verdict::Intact => false,
+            Verdict::Torn => true,
+            Verdict::Damaged | Verdict::LeftToRocksDb => return Ok(false),
+        };
     }
     Ok(is_torn)
 }
@@ -87,7 +91,7 @@ fn cut_file(path: &Path) -> io::Result<bool> {
     let mut file = OpenOptions::new().read(true).write(true).open(path)?;
     let is_log = path.extension().is_some_and(|kind| kind == "log");
     let tail = Tail::of(&mut file, is_log)?;
-    if tail.is_blank() || !tail.is_unsynced() {
+    if tail.verdict() != Verdict::Torn {
         return Ok(false);
     }
     let bytes = tail.whole.broken - tail.whole.end + (tail.written - tail.at) as u64;
@@ -107,7 +111,7 @@ pub(super) fn check_headers(dir: &Path) -> io::Result<()> {
     let manifest = manifest(dir).filter(|path| path.is_file()).map(|path| (path, false));
     for (path, is_log) in log_files(dir)?.into_iter().map(|path| (path, true)).chain(manifest) {
         let tail = Tail::of(&mut File::open(&path)?, is_log)?;
-        if tail.hides_records() {
+        if tail.verdict() == Verdict::Damaged {
             let why = format!("{} is damaged at byte {}", path.display(), tail.whole.broken);
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
@@ -166,21 +170,36 @@ impl Tail {
         Ok(Self { whole, bytes, at, written, is_log })
     }
 
+    fn verdict(&self) -> Verdict {
+        Verdict::of(|sign| self.shows(sign))
+    }
+
+    fn shows(&self, sign: Sign) -> bool {
+        let fragment = self.bytes.get(self.at..).unwrap_or_default();
+        let header = fragment.first_chunk::<HEADER>();
+        match sign {
+            Sign::Blank => self.is_blank(),
+            Sign::ForeignType => header.is_some_and(|[.., kind]| *kind > LAST),
+            Sign::LaterRecord => self.has_later_record(),
+            Sign::WrongLength => self.has_damaged_length(),
+            Sign::PastEnd => header.is_some_and(|[.., low, high, _]| {
+                HEADER + usize::from(u16::from_le_bytes([*low, *high])) > fragment.len()
+            }),
+            Sign::ZeroSector => has_unwritten_sector(&self.bytes, self.at),
+            Sign::ZeroEnd => self.has_zero_end(),
+            Sign::InLog => self.is_log,
+        }
+    }
+
     /// Whether only zeros follow the last intact record. RocksDB skips them.
     fn is_blank(&self) -> bool {
         let is_within_record = self.whole.broken - self.whole.end >= HEADER as u64;
         self.written == self.at && !is_within_record
     }
 
-    /// Whether the rest of the file was never synced.
-    fn is_unsynced(&self) -> bool {
-        let is_torn = has_unwritten_sector(&self.bytes, self.at) || self.is_interrupted();
-        is_torn && !self.has_damaged_length() && !self.has_later_record()
-    }
-
     /// Whether a write stopped within the broken fragment.
-    fn is_interrupted(&self) -> bool {
-        if !self.is_log || self.at >= self.bytes.len() {
+    fn has_zero_end(&self) -> bool {
+        if self.at >= self.bytes.len() {
             return false;
         }
         let Some((_, end)) = header(&self.bytes, self.at) else {
@@ -206,19 +225,6 @@ impl Tail {
 
     fn has_later_record(&self) -> bool {
         (self.at + 1..self.written).any(|at| is_record(&self.bytes, at, self.whole.sequence))
-    }
-
-    /// Whether the broken fragment only looks like the end of the file.
-    fn hides_records(&self) -> bool {
-        let fragment = self.bytes.get(self.at..).unwrap_or_default();
-        let Some([.., low, high, kind]) = fragment.first_chunk::<HEADER>() else { return false };
-        // Such types belong to a reused file.
-        let is_recycled = *kind > LAST;
-        let is_cut_short = HEADER + usize::from(u16::from_le_bytes([*low, *high])) > fragment.len();
-        // In a manifest, unlike in a log file, one sync may cover several of its records.
-        is_recycled
-            || is_cut_short && self.has_damaged_length()
-            || (self.is_log || is_cut_short) && self.has_later_record()
     }
 }
 

@@ -8,6 +8,9 @@ use super::*;
 use crate::disk::{Batch, Disk as _, Durability, Family, Layout};
 use crate::rocks::RocksDisk;
 
+mod cases;
+mod former;
+
 /// A log file that RocksDB wrote, and where each of its records ends.
 fn written(values: impl IntoIterator<Item = Vec<u8>>) -> (Vec<u8>, Vec<usize>) {
     let (path, disk) = (tempfile::tempdir().unwrap(), RocksDisk::new(1000));
@@ -61,7 +64,9 @@ fn lose(wal: &[u8], start: usize, sectors: impl IntoIterator<Item = usize>) -> V
 
 fn unsynced_from(wal: &[u8]) -> Option<usize> {
     let tail = Tail::of(&mut Cursor::new(wal), true).unwrap();
-    tail.is_unsynced().then(|| usize::try_from(tail.whole.end).unwrap())
+    // A record that has lost all its sectors leaves only zeros.
+    let is_lost = tail.is_blank() && tail.at < tail.bytes.len();
+    (is_lost || tail.verdict() == Verdict::Torn).then(|| usize::try_from(tail.whole.end).unwrap())
 }
 
 #[test]
@@ -128,8 +133,7 @@ fn a_record_with_missing_sectors_is_cut_off_and_a_damaged_one_is_not() {
 
 /// Whether a node would start, with only the records before `start`.
 fn is_repaired(image: &[u8], start: usize) -> bool {
-    let tail = Tail::of(&mut Cursor::new(image), true).unwrap();
-    !tail.hides_records() && tail.is_unsynced() && tail.whole.end == start as u64
+    unsynced_from(image) == Some(start)
 }
 
 #[test]
