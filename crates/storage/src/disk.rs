@@ -98,6 +98,9 @@ impl Drop for Directory {
 /// Called with a key and its value. Returns whether to continue.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
+/// Called with the path of a file that was deleted.
+pub(crate) type OnLoss = Box<dyn FnOnce(&Path) + Send>;
+
 /// What a database knows of a key without reading the disk.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Cached {
@@ -139,6 +142,10 @@ pub(crate) trait Database: Debug + Send + Sync {
     /// Extends the write-ahead log with zeros, if fewer than `bytes` of them follow its last record.
     /// Does nothing with less than `min_free` bytes of free space, or on a disk where it would not help.
     fn write_zeros_ahead(&self, _bytes: u64, _min_free: u64) -> io::Result<()> {
+        Ok(())
+    }
+    /// Calls `on_loss` within a second if the current write-ahead log is deleted while this is open.
+    fn watch_log(&self, _on_loss: OnLoss) -> io::Result<()> {
         Ok(())
     }
     /// Makes the database durable as of a moment during the call, and puts a copy into the new

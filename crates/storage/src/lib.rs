@@ -111,9 +111,10 @@
 //!   of the file, RocksDB takes the record for a torn write and ignores the rest of the log. Any
 //!   other damage is refused, except what a power cut leaves of a record that was never synced:
 //!   `src/rocks/wal.rs` tells the two apart.
-//! - The files `log/*.log` are that write-ahead log, not text. A node refuses to start without any. It
-//!   cannot see that one was emptied, or one of several removed. Only its peers notice that, as after
-//!   a disk was put back to an earlier copy. So keep log rotation away from the data directory.
+//! - The files `log/*.log` are that write-ahead log, not text. A node stops if the current one is
+//!   deleted, and refuses to start without any. It cannot see that one was emptied, or an older one
+//!   removed. Only its peers notice that, as after a disk was put back to an earlier copy. So keep log
+//!   rotation away from the data directory.
 //! - A start checks the place and the checksum of every log entry. It cannot leave that for later: a
 //!   node with a damaged entry must not vote as if it had it. It decodes only the entries that are
 //!   not committed or not in the state, unless a raise of the version is not committed yet.

@@ -119,6 +119,14 @@ impl LogStore {
         versions: Versions,
     ) -> io::Result<Self> {
         let memory = Memory::load(&*db)?;
+        let stop = fail.clone();
+        db.watch_log(Box::new(move |file| {
+            stop.raise(format_args!(
+                "the write-ahead log {} was deleted, so the last entries and votes are lost: replace \
+                 the node. `tenure doctor` prints the steps",
+                file.display()
+            ));
+        }))?;
         let shared = Arc::new(Shared {
             db,
             memory: RwLock::new(memory),

@@ -4,8 +4,8 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, mpsc};
 
 use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
@@ -19,7 +19,9 @@ use tenure_rocksdb as _;
 use crate::budget::Budget;
 use crate::data_dir::LOCK;
 use crate::disk::compactor::{Compactor, is_data};
-use crate::disk::{Batch, Cached, Change, Database, Disk, Durability, Family, Layout, Visit};
+use crate::disk::{
+    Batch, Cached, Change, Database, Disk, Durability, Family, Layout, OnLoss, Visit,
+};
 
 mod blobs;
 mod compact;
@@ -66,7 +68,16 @@ impl RocksDisk {
         without_disk.set_read_tier(ReadTier::BlockCache);
         let (budget, shapes) = (self.budget, Mutex::new(shapes));
         let is_relocating = AtomicBool::new(false);
-        Arc::new(Rocks { db, layout, budget, shapes, is_relocating, without_disk, readahead })
+        Arc::new(Rocks {
+            watch: Mutex::default(),
+            db,
+            layout,
+            budget,
+            shapes,
+            is_relocating,
+            without_disk,
+            readahead,
+        })
     }
 }
 
@@ -211,6 +222,8 @@ impl std::fmt::Debug for RocksDisk {
 }
 
 struct Rocks {
+    /// Dropping it ends [`Database::watch_log`].
+    watch: Mutex<Option<mpsc::Sender<()>>>,
     db: DB,
     layout: Layout,
     budget: Budget,
@@ -303,6 +316,11 @@ impl Database for Rocks {
 
     fn write_zeros_ahead(&self, bytes: u64, min_free: u64) -> io::Result<()> {
         zeros::write_ahead(self.db.path(), bytes, min_free)
+    }
+
+    fn watch_log(&self, on_loss: OnLoss) -> io::Result<()> {
+        *self.watch.lock() = Some(wal::watch(self.db.path(), on_loss)?);
+        Ok(())
     }
 
     fn checkpoint(&self, to: &Path) -> io::Result<()> {

@@ -39,12 +39,14 @@ mod fragment;
 #[cfg(test)]
 mod tests;
 mod verdict;
+mod watch;
 
 use fragment::{
     BLOCK, FIRST, FULL, HEADER, LAST, MIDDLE, TYPE, block_end, checksum, header, intact, masked,
     sequence,
 };
 use verdict::{Sign, Verdict};
+pub(super) use watch::watch;
 
 /// A disk writes a sector of this size, in bytes, completely or not at all. Larger units consist of
 /// them.
@@ -137,11 +139,14 @@ pub(super) fn newest(dir: &Path) -> io::Result<Option<PathBuf>> {
 
 /// The log files in `dir`, oldest first.
 fn log_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let number = |name: &String| name.strip_suffix(".log")?.parse::<u64>().ok();
     let mut names = list(dir)?;
-    names.retain(|name| number(name).is_some());
-    names.sort_by_key(number);
+    names.retain(|name| log_number(name).is_some());
+    names.sort_by_key(|name| log_number(name));
     Ok(names.iter().map(|name| dir.join(name)).collect())
+}
+
+fn log_number(name: &str) -> Option<u64> {
+    name.strip_suffix(".log")?.parse().ok()
 }
 
 /// The rest of a file after its intact records.
