@@ -52,6 +52,10 @@ pub(crate) trait Disk: Debug + Send + Sync {
     fn remove(&self, dir: &Path) -> io::Result<()>;
     /// Free space in the file system of `dir`, in bytes.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
+    /// The free inodes, if they limit [`Disk::free_bytes`].
+    fn scarce_inodes(&self, _dir: &Path) -> Option<u64> {
+        None
+    }
     /// The memory for everything that is opened on this disk.
     fn budget(&self) -> Budget {
         Budget::default()

@@ -26,10 +26,12 @@ use crate::disk::{
 mod blobs;
 mod compact;
 mod options;
+mod space;
 mod wal;
 mod zeros;
 
 use options::Shapes;
+use space::Free;
 
 /// A checkpoint is read from its first record to its last, this many bytes at a time.
 const READAHEAD_BYTES: usize = 1024 * 1024;
@@ -103,7 +105,7 @@ impl Disk for RocksDisk {
             wal::check_present(dir)?;
         }
         wal::check_headers(dir)?;
-        let shapes = self.first_shapes(layout, free_bytes(dir)?);
+        let shapes = self.first_shapes(layout, Free::of(dir)?.for_sizing());
         let open =
             || DB::open_cf_descriptors(&options, dir, self.families(&shapes)?).map_err(error);
         let db = match open() {
@@ -208,6 +210,10 @@ impl Disk for RocksDisk {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         free_bytes(dir)
+    }
+
+    fn scarce_inodes(&self, dir: &Path) -> Option<u64> {
+        Free::of(dir).ok()?.scarce_inodes
     }
 
     fn budget(&self) -> Budget {
@@ -364,8 +370,7 @@ fn list(dir: &Path) -> io::Result<Vec<String>> {
 }
 
 fn free_bytes(dir: &Path) -> io::Result<u64> {
-    let stat = rustix::fs::statvfs(dir)?;
-    Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    Free::of(dir).map(Free::usable)
 }
 
 /// As [`fs::canonicalize`], but the end of the absolute `path` may be missing.

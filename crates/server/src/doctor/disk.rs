@@ -14,6 +14,7 @@ const DISK: &str = "disk";
 const SPACE: &str = "disk space";
 const MAKE_ROOM: &str = "enlarge the disk, or free space outside the data directory. Do not \
     delete any file in it";
+const REFUSED: &str = "acquires and completes are refused while this node is the leader";
 const MOVE: &str = "use a --data-dir on a local disk; if the node has data, stop it and move the \
     data there";
 
@@ -53,8 +54,12 @@ pub(super) fn examine(dir: &Path, min_free: u64) -> Vec<Finding> {
             },
         ),
     });
-    findings.push(match Disk::real().free_bytes(&dir) {
-        Ok(free) => space(&dir, free, min_free),
+    let disk = Disk::real();
+    findings.push(match disk.free_bytes(&dir) {
+        Ok(free) => match disk.scarce_inodes(&dir) {
+            Some(count) => inodes(&dir, count, free < min_free),
+            None => space(&dir, free, min_free),
+        },
         Err(error) => {
             Finding::problem(SPACE, format!("unknown: {error}"), "check that the disk is mounted")
         }
@@ -141,13 +146,22 @@ fn latency(dir: &Path, flushes: Vec<Duration>) -> Finding {
     }
 }
 
+fn inodes(dir: &Path, count: u64, is_full: bool) -> Finding {
+    let found = format!("{count} inodes free ({})", dir.display());
+    let advice = "enlarge the disk, or delete files outside the data directory. Do not delete any \
+        file in it";
+    if is_full {
+        Finding::problem(SPACE, format!("{found}: {REFUSED}"), advice)
+    } else {
+        Finding::warning(SPACE, found, advice)
+    }
+}
+
 fn space(dir: &Path, free: u64, min_free: u64) -> Finding {
     let gib = |bytes: u64| format!("{}.{} GiB", bytes / GIB, bytes % GIB * 10 / GIB);
     let found = format!("{} free ({})", gib(free), dir.display());
     if free < min_free {
-        let found =
-            format!("{found}: acquires and completes are refused while this node is the leader");
-        Finding::problem(SPACE, found, MAKE_ROOM)
+        Finding::problem(SPACE, format!("{found}: {REFUSED}"), MAKE_ROOM)
     } else if free < min_free.saturating_add(ROOM_BYTES) {
         let advice = format!(
             "{MAKE_ROOM}. A snapshot may need {} at once, and acquires are refused below {}",

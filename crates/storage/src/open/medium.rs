@@ -106,11 +106,18 @@ impl Disk {
         DamageMarker::new(self.files(), dir).read()
     }
 
-    /// Free space in the file system of `dir`, in bytes.
+    /// Free space in the file system of `dir`, in bytes. With fewer than 1024 free inodes, it is at
+    /// most a MiB per inode.
     ///
     /// # Errors
     /// If the file system returns an error.
     pub fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         self.files.free_bytes(dir)
+    }
+
+    /// The free inodes in the file system of `dir`, if they limit [`Disk::free_bytes`].
+    #[must_use]
+    pub fn scarce_inodes(&self, dir: &Path) -> Option<u64> {
+        self.files.scarce_inodes(dir)
     }
 }

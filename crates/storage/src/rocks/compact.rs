@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, FlushOptions, LiveFile};
 
 use super::options::{PAUSE_BELOW, Shape};
+use super::space::Free;
 use super::{Rocks, error, free_bytes};
 use crate::disk::compactor::{Blob, Compactor, Rewrite, Slice, Usage};
 use crate::disk::{Database as _, Family};
 
 impl Compactor for Rocks {
     fn configure(&self, is_packed: bool) -> io::Result<()> {
-        self.configure_for(free_bytes(self.db.path())?, is_packed)
+        self.configure_for(Free::of(self.db.path())?.for_sizing(), is_packed)
     }
 
     fn usage(&self) -> io::Result<Usage> {
