@@ -112,10 +112,11 @@ impl Disk for RocksDisk {
             Err(damaged)
                 if damaged.kind() == io::ErrorKind::InvalidData && wal::cut_unsynced(dir)? =>
             {
-                open()?
+                open()
             }
-            opened => opened?,
+            opened => opened,
         };
+        let db = db.map_err(|error| wal::name_damage(dir, error))?;
         let db = self.database(db, layout, shapes, 0);
         if layout == Layout::State {
             db.remove_unfinished_blobs()?;
@@ -144,7 +145,8 @@ impl Disk for RocksDisk {
             options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
             db = open(&options);
         }
-        Ok(self.database(db?, layout, shapes, READAHEAD_BYTES))
+        let db = db.map_err(|error| wal::name_damage(dir, error))?;
+        Ok(self.database(db, layout, shapes, READAHEAD_BYTES))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {

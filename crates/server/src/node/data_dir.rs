@@ -1,5 +1,7 @@
 //! Opens a node's data directory, and finds out how the node enters its cluster.
 
+use std::io::ErrorKind;
+
 use anyhow::{Context as _, bail, ensure};
 use tenure_api::NEXT_ID;
 use tenure_network::{JoinMode, Security};
@@ -68,5 +70,19 @@ async fn open(
     let opened = tokio::task::spawn_blocking(move || {
         tenure_storage::open_as(&disk, &dir, id, cluster_id.as_deref(), versions)
     });
-    opened.await.context("the data directory could not be opened")
+    let opened = opened.await.context("the data directory could not be opened")?;
+    if let Err(error @ OpenError::Unusable { source, .. }) = &opened {
+        bail!("{error}: {}", next_step(source.kind()));
+    }
+    Ok(opened)
+}
+
+/// Only `doctor` asks the other voters, so it knows whether a replacement can work.
+fn next_step(kind: ErrorKind) -> &'static str {
+    if kind == ErrorKind::InvalidData {
+        "keep the directory, and replace the node. `tenure doctor` with this node's settings prints \
+         the steps"
+    } else {
+        "run `tenure doctor` with this node's settings"
+    }
 }

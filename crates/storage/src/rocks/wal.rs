@@ -56,6 +56,9 @@ const SECTOR: usize = 512;
 /// least a byte, and the file is smaller.
 const MOST_APART: u64 = 1 << 30;
 
+/// The file that has the name of the manifest.
+const CURRENT: &str = "CURRENT";
+
 /// The last byte of each record.
 pub(super) const END: u8 = 0xff;
 
@@ -86,7 +89,8 @@ pub(super) fn ends_unsynced(dir: &Path) -> io::Result<bool> {
 /// RocksDB's list of its files, in the format of a log. RocksDB syncs it before it uses a new
 /// entry.
 fn manifest(dir: &Path) -> Option<PathBuf> {
-    fs::read_to_string(dir.join("CURRENT")).ok().map(|name| dir.join(name.trim_end()))
+    let name = fs::read_to_string(dir.join(CURRENT)).ok()?;
+    Some(dir.join(name.trim_end())).filter(|path| path.is_file())
 }
 
 fn cut_file(path: &Path) -> io::Result<bool> {
@@ -110,7 +114,7 @@ fn cut_file(path: &Path) -> io::Result<bool> {
 /// Fails for a damaged header in a log file or the manifest. RocksDB takes some of them for the end of
 /// the file, and would silently ignore all records from there on.
 pub(super) fn check_headers(dir: &Path) -> io::Result<()> {
-    let manifest = manifest(dir).filter(|path| path.is_file()).map(|path| (path, false));
+    let manifest = manifest(dir).map(|path| (path, false));
     for (path, is_log) in log_files(dir)?.into_iter().map(|path| (path, true)).chain(manifest) {
         let tail = Tail::of(&mut File::open(&path)?, is_log)?;
         if tail.verdict() == Verdict::Damaged {
@@ -123,13 +127,38 @@ pub(super) fn check_headers(dir: &Path) -> io::Result<()> {
 
 /// Fails if a database has lost all its log files, for example to a job that removes `*.log`. RocksDB
 /// would open it without the last entries and votes. It writes its options after its first log file.
+///
+/// Also fails if it has lost [`CURRENT`], because RocksDB would begin a new manifest.
 pub(super) fn check_present(dir: &Path) -> io::Result<()> {
     let was_opened = list(dir)?.iter().any(|name| name.starts_with("OPTIONS-"));
     if was_opened && newest(dir)?.is_none() {
         let why = "the files log/*.log are missing, so the last entries and votes are lost";
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
+    if was_opened && !dir.join(CURRENT).try_exists()? {
+        let why = format!("{} is missing", dir.join(CURRENT).display());
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    }
     Ok(())
+}
+
+/// Adds the damaged file to an error with which RocksDB has refused to open `dir`, unless it has one.
+pub(super) fn name_damage(dir: &Path, error: io::Error) -> io::Error {
+    let text = error.to_string();
+    if error.kind() != io::ErrorKind::InvalidData || text.contains(&*dir.join("").to_string_lossy())
+    {
+        return error;
+    }
+    let broken = |path: PathBuf| {
+        let tail = Tail::of(&mut File::open(&path).ok()?, true).ok()?;
+        (!tail.is_blank()).then(|| (path, format!(" at byte {}", tail.whole.broken)))
+    };
+    let found = match manifest(dir) {
+        None => Some((dir.join(CURRENT), String::new())),
+        Some(_) => log_files(dir).into_iter().flatten().find_map(broken),
+    };
+    let (path, at) = found.unwrap_or((dir.to_owned(), String::new()));
+    io::Error::new(error.kind(), format!("{} is damaged{at} ({text})", path.display()))
 }
 
 /// The log file that RocksDB writes to.
