@@ -41,6 +41,16 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
         if queue.len() == 1 {
             self.schedule(key, weight);
         }
+        self.debug_assert_invariants();
+    }
+
+    fn debug_assert_invariants(&self) {
+        debug_assert_eq!(self.turns.len(), self.queues.len(), "one turn per queue");
+        debug_assert!(
+            !self.is_empty() || self.weight == 0,
+            "zero when idle: weight {}",
+            self.weight
+        );
     }
 
     fn schedule(&mut self, key: K, weight: usize) {
@@ -77,6 +87,7 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
             Some(&(next, _)) => self.schedule(key, next),
             None => drop(self.queues.remove(&key)),
         }
+        self.debug_assert_invariants();
         Some((weight, item))
     }
 
@@ -94,5 +105,6 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
             !queue.is_empty()
         });
         self.turns.retain(|_, key| self.queues.contains_key(key));
+        self.debug_assert_invariants();
     }
 }

@@ -10,6 +10,8 @@
 //!
 //! # Invariants
 //!
+//! The cheap ones are asserted where the state changes, most only with debug assertions.
+//!
 //! - **Returned once.** Each proposal comes back exactly once: whole in one entry, or rejected.
 //! - **Claimed first.** A proposal enters the log only if its [`Precondition`] holds in the entry's
 //!   term, and the shell has claimed it for its caller.
@@ -17,6 +19,10 @@
 //! - **No wasted capacity.** A proposal that would commit after its deadline yields to its tenant's
 //!   newer ones. It stays queued while its caller waits.
 //! - **Bounded window.** Entries in flight are bounded in number, and in bytes by the commit delay.
+//! - **Bounded entry.** Only an entry of a single proposal may exceed the size of an entry.
+//! - **One turn per queue.** Each tenant with queued proposals of a class has exactly one turn in it.
+//! - **Zero when idle.** An empty queue has no weight, an empty window has no bytes, and no resend waits
+//!   while both are empty. Without a line, no waiter is counted.
 //! - **Arrival order.** Waiters with the same limit get their turns in order of arrival. A position
 //!   belongs to an attempt, and outlasts its request by a few seconds.
 //! - **No missed turn.** A waiter is woken when it is first and its record changes, or when it becomes

@@ -219,6 +219,10 @@ impl<R, W: Clone> Scheduler<R, W> {
     ) -> Ready<R, W> {
         let next = loop {
             if self.admission.is_empty() {
+                debug_assert!(
+                    !self.window.is_empty() || self.resends.is_empty(),
+                    "zero when idle: resends wait for a copy that is gone"
+                );
                 break Next::Wait(Wait { until: None, weight: Some(0) });
             }
             let Some(term) = term else {
@@ -295,6 +299,12 @@ impl<R, W: Clone> Scheduler<R, W> {
         if requests.is_empty() {
             return None;
         }
+        debug_assert!(weight <= ENTRY_BYTES || requests.len() == 1, "bounded entry: {weight}");
+        debug_assert_eq!(
+            requests.iter().map(|(count, _)| count).sum::<usize>(),
+            commands.len(),
+            "returned once: each command has one requester"
+        );
         self.withdrawals.make_too_late(&mut commands, now);
         // An entry that is cut short counts by its weight. Otherwise one extend before each pair of
         // batches would halve the throughput.

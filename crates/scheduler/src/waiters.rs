@@ -115,7 +115,7 @@ impl<W: Clone> Waiters<W> {
         let Some(left) = self.with_own(id, |line, woken| line.remove(id.rank, woken)) else {
             return;
         };
-        self.count -= 1;
+        self.uncount(1);
         if may_return {
             self.kept.insert((id.name.clone(), left.acquire.attempt), id.rank.position, now);
         }
@@ -177,7 +177,7 @@ impl<W: Clone> Waiters<W> {
     /// Removes a watcher.
     pub fn unwatch(&mut self, WatcherId(name, key): &WatcherId) {
         let removed = self.with(name, |line, _| line.watchers.remove(key)).flatten();
-        self.count -= usize::from(removed.is_some());
+        self.uncount(usize::from(removed.is_some()));
     }
 
     /// Entries that have changed these records were applied.
@@ -227,6 +227,15 @@ impl<W: Clone> Waiters<W> {
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.lines.is_empty() && self.handed_over.is_empty()
+    }
+
+    fn uncount(&mut self, left: usize) {
+        self.count -= left;
+        debug_assert!(
+            !self.lines.is_empty() || self.count == 0,
+            "zero when idle: {} waiters",
+            self.count
+        );
     }
 
     fn next_serial(&mut self) -> u64 {

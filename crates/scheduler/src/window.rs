@@ -151,6 +151,10 @@ impl Window {
             self.entries.remove(index);
         }
         self.bytes -= sent.bytes;
+        debug_assert!(
+            !self.entries.is_empty() || (self.shares, self.bytes) == (0, 0),
+            "zero when idle: {self:?}"
+        );
         self.progressed = now;
         if is_committed {
             self.measure(&sent, now);

@@ -71,13 +71,34 @@ pub fn apply<S: Store>(
     store: &mut S,
     entry: &Entry,
 ) -> Result<Answers, S::Error> {
-    counters.clock_ms = clock_after(counters.clock_ms, entry.stamp_ms);
-    let now_ms = counters.clock_ms;
+    let now_ms = clock_after(counters.clock_ms, entry.stamp_ms);
+    debug_assert!(now_ms >= counters.clock_ms, "monotonic clock: back to {now_ms}");
+    counters.clock_ms = now_ms;
     let mut answers = Vec::with_capacity(entry.commands.len());
     for command in &entry.commands {
-        answers.push(apply_command(counters, store, command)?);
+        let before = counters.last_token;
+        let answer = apply_command(counters, store, command)?;
+        debug_assert_tokens(command, &answer, before, counters.last_token);
+        answers.push(answer);
     }
     Ok(Answers { now_ms, answers })
+}
+
+/// `before` and `after` are the last token before and after the command.
+fn debug_assert_tokens(command: &Command, answer: &Answer, before: u64, after: u64) {
+    if let Answer::Acquired { token, resumed: false, .. }
+    | Answer::AcquiredAll { token, resumed: false, .. }
+    | Answer::AcquiredAllManual { token, resumed: false, .. } = answer
+    {
+        debug_assert!(
+            before < after && token.get() == after,
+            "rising tokens: {token} after {before}"
+        );
+    } else if matches!(command, Command::SkipTokens(_)) || matches!(answer, Answer::HandedOver) {
+        debug_assert!(before <= after, "rising tokens: {after} after {before}");
+    } else {
+        debug_assert_eq!(before, after, "pure refusal: a token was taken without a grant");
+    }
 }
 
 /// A stamp moves the clock forward or not at all.
@@ -264,6 +285,14 @@ fn grant<S: Store>(
 ) -> Result<(u64, u64), S::Error> {
     let clock_ms = counters.clock_ms;
     assert!(old.is_none_or(|old| old.token < token), "tokens strictly increase");
+    debug_assert!(
+        visible(old, clock_ms).is_none_or(|old| match old.state {
+            State::InProgress { lease_until_ms, .. } =>
+                lease_until_ms <= clock_ms && !old.is_manual(),
+            State::Complete { .. } => false,
+        }),
+        "one holder: token {token} replaces a result, or a lease that still holds"
+    );
     let lease_until_ms = time::after(clock_ms, acquire.lease_ms);
     let ttl_until_ms = match counters.policies.is_manual(name.scope()) {
         true => NEVER_MS,
@@ -357,6 +386,7 @@ fn apply_complete<S: Store>(
             Ok(Answer::AlreadyComplete(Completion { token, completed_ms, expires_ms }))
         }
         Held::Mine { record, ttl_ms } => {
+            debug_assert_eq!(record.token, token, "only the holder: complete");
             let completed_ms = clock_ms;
             let expires_ms = time::after(clock_ms, complete.ttl_ms.unwrap_or(ttl_ms));
             let payload = complete.payload.clone();
@@ -379,7 +409,8 @@ fn apply_release<S: Store>(
     match held(old.as_deref(), counters.clock_ms, release.token) {
         Held::Lost(lost) => Ok(Answer::LeaseLost(lost)),
         Held::Done { .. } => Ok(completed_before(release.token)),
-        Held::Mine { .. } => {
+        Held::Mine { record, .. } => {
+            debug_assert_eq!(record.token, release.token, "only the holder: release");
             replace(&mut counters.quotas, store, &release.name, old.as_deref(), None)?;
             Ok(Answer::Released)
         }
@@ -396,6 +427,7 @@ fn apply_extend<S: Store>(
         Held::Lost(lost) => Ok(Answer::LeaseLost(lost)),
         Held::Done { .. } => Ok(completed_before(extend.token)),
         Held::Mine { record, .. } => {
+            debug_assert_eq!(record.token, extend.token, "only the holder: extend");
             let renewed = renew(record, clock_ms, extend.lease_ms);
             let Some((new, lease_until_ms, _)) = renewed else { unreachable!() };
             store.replace(&extend.name, old.as_deref(), Some(new))?;
@@ -416,6 +448,7 @@ fn apply_abandon<S: Store>(
         Held::Done { .. } => Ok(completed_before(abandon.token)),
         Held::Mine { record, .. } if record.is_lease_ended() => Ok(Answer::Abandoned),
         Held::Mine { record, ttl_ms } => {
+            debug_assert_eq!(record.token, abandon.token, "only the holder: abandon");
             let mut new = record.clone();
             if let State::InProgress { lease_until_ms, ttl_until_ms, .. } = &mut new.state {
                 *lease_until_ms = record.acquired_ms;

@@ -74,10 +74,11 @@
 //!
 //! # Invariants
 //!
-//! They are asserted where they can break, and checked after every step of the random walk. Other
-//! places quote them by number.
+//! The random walk checks them after every step. Those that one command can show are also asserted in
+//! [`apply`], most only with debug assertions. An assertion's message begins with the invariant's name.
 //!
 //! - **One holder.** At most one holder per name at any index.
+//! - **Only the holder.** Only a record's token completes, releases, abandons or extends it.
 //! - **Rising tokens.** Tokens strictly increase over the whole log.
 //! - **Monotonic clock.** The clock never goes back.
 //! - **Lease endings.** A lease ends only by release, abandon, completion, steal, purge, erase or

@@ -55,9 +55,16 @@
 //!
 //! # Invariants
 //!
-//! They are checked in the code where they could break, and by tests that kill a node at every
-//! write. Each is documented at the top of the module that keeps it: `log`, `state`,
-//! `state::snapshots` and [`backup`].
+//! Each is explained at the top of the module that keeps it, and checked by tests that kill a node at
+//! every write. A violation that a damaged disk can cause is an error, which stops the node. One that only
+//! a defect can cause fails a debug assertion, whose message begins with the invariant's name.
+//!
+//! | module | asserted | only tested, or an error |
+//! |---|---|---|
+//! | `log` | contiguous log, unsynced in memory, writes in order, zero when empty | sync first, durable vote, stop after failure |
+//! | `state` | exact prefix, log before state, committed first, exact index | consistent read, readable first |
+//!
+//! `state::snapshots` and [`backup`] list their own.
 //!
 //! # What is durable when
 //!

@@ -10,6 +10,8 @@
 //! - **Sync first.** An append is reported as complete only after the sync that covers it.
 //! - **Durable vote.** A vote is durable when `save_vote` returns.
 //! - **Unsynced in memory.** An entry that is not durable yet is in memory.
+//! - **Writes in order.** Writes become durable in the order of submission, and none is skipped.
+//! - **Zero when empty.** Without entries in memory, no bytes count against their budget.
 //! - **Stop after failure.** After a failed write nothing more is written.
 //! - The log has no entry, and the node installs no state, that needs a newer build.
 
@@ -318,6 +320,11 @@ impl LogStore {
     /// The first incarnation in the log from index `first` on. Reads one chunk of the log.
     pub(crate) fn founding_from(&self, first: u64) -> io::Result<Option<Founding>> {
         Ok(self.shared.entries(first, u64::MAX, READ_BYTES)?.iter().find_map(founding))
+    }
+
+    /// Whether the entry at `index` waits for its sync.
+    pub(crate) fn is_pending(&self, index: u64) -> bool {
+        self.shared.memory.read().pending_at(index).is_some()
     }
 
     /// Returns once the entry at `index` is durable, and with it every write before it.

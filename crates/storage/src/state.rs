@@ -5,6 +5,10 @@
 //!   disk is always that of an exact prefix of the log.
 //! - **Log before state.** The state on disk is never ahead of the log on disk: before a step is
 //!   applied, the log is durable through the step's last entry.
+//! - **Committed first.** Raft applies only committed entries. A recovery applies the whole log, and the
+//!   stored committed index may lag, so this is asserted for the entries that a proposer waits for.
+//! - **Exact index.** Each change of a record begins at the deadline that the change before it left.
+//!   So a flush leaves one key per record in the deadline index.
 //! - **Consistent read.** Record, log id and clock of one read come from one version.
 //! - **Readable first.** The observer is notified of a step after the step can be read, and before
 //!   its answers are sent.
@@ -439,6 +443,12 @@ impl StateStore {
             // incarnation at once.
             self.log.sync().await?;
         }
+        debug_assert!(!self.log.is_pending(last.index), "log before state: {last} is not durable");
+        debug_assert!(
+            step.iter().all(|(_, responder)| responder.is_none())
+                || self.log.committed_index().is_none_or(|committed| last.index <= committed),
+            "committed first: {last} is not committed"
+        );
         let started = Instant::now();
         let entries = u64::try_from(step.len()).unwrap_or(u64::MAX);
         let (answered, active_bytes) = self.apply_step(step).await?;

@@ -162,6 +162,7 @@ impl Memory {
         if let Some(last) = self.last.filter(|last| last.index >= first) {
             self.pending.push_back(Pending { sequence, first, last: last.index });
         }
+        self.debug_assert_invariants();
     }
 
     /// The cluster version that a build must know to open this log: that of the state, or of an
@@ -198,6 +199,7 @@ impl Memory {
             }
         }
         self.last = if keep == self.first() { self.purged } else { last };
+        self.debug_assert_invariants();
     }
 
     pub(super) fn purge(&mut self, upto: LogId) {
@@ -212,6 +214,7 @@ impl Memory {
             self.raises.clear();
         }
         self.purged = Some(upto);
+        self.debug_assert_invariants();
     }
 
     pub(super) fn commit(&mut self, committed: LogId) {
@@ -240,6 +243,7 @@ impl Memory {
         {
             evicted.extend(self.pop_front());
         }
+        self.debug_assert_invariants();
         evicted
     }
 
@@ -247,6 +251,24 @@ impl Memory {
     pub(super) fn first_pending(&self) -> u64 {
         // After a truncation a later append may have lower indexes than an earlier one.
         self.pending.iter().map(|pending| pending.first).min().unwrap_or(u64::MAX)
+    }
+
+    fn debug_assert_invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let (first, next) = (self.first(), self.next());
+        let cached = self.tail.front().map_or(next, |cached| cached.entry.index());
+        debug_assert!(
+            first <= cached && cached + self.tail.len() as u64 == next,
+            "contiguous log: {} entries from {cached} are not the end of {first}..{next}",
+            self.tail.len()
+        );
+        debug_assert!(
+            self.pending.front().is_none_or(|pending| cached <= pending.first.max(first)),
+            "unsynced in memory: memory begins at {cached}"
+        );
+        debug_assert_eq!(self.tail.is_empty(), self.tail_bytes == 0, "zero when empty");
     }
 
     fn pop_front(&mut self) -> Option<LogEntry> {

@@ -148,6 +148,11 @@ fn finish(shared: &Shared, group: Vec<Write>, written: &io::Result<()>) {
     };
     let mut evicted = Vec::new();
     if let (Ok(()), Some(last)) = (written, group.last()) {
+        debug_assert_eq!(
+            *shared.durable.borrow() + group.len() as u64,
+            last.sequence,
+            "writes in order"
+        );
         let mut memory = shared.memory.write();
         evicted = memory.mark_durable(last.sequence);
         shared.times.passed(memory.first_pending(), |times| &mut times.synced);

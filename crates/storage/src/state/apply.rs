@@ -125,6 +125,7 @@ impl Shared {
         let names: Vec<Name> = changes.iter().map(|(key, _)| Name::clone(key)).collect();
         let active_bytes = {
             let mut live = self.live.write();
+            debug_assert!(live.meta.applied < meta.applied, "exact prefix: a step goes back");
             live.meta = meta;
             live.tree.purged(purged_ms);
             live.tree.merge(changes)
@@ -188,6 +189,7 @@ impl Shared {
             }
             (live.tree.reader(), live.tree.freeze(), live.meta.clone())
         };
+        debug_assert!(flushed.applied <= meta.applied, "exact prefix: a flush goes back");
         let mut catalog = reader.catalog();
         if catalog.is_none() && meta.counters.version >= catalog::SINCE {
             reader.configure(true)?;

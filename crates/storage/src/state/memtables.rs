@@ -70,7 +70,14 @@ impl Memtable {
         self.bytes += now_bytes + name.as_stored().len() + ENTRY_BYTES;
         self.first_ms = self.first_ms.min(now_ms);
         match self.changes.entry(name) {
-            Entry::Occupied(changed) => changed.into_mut().now = change.now,
+            Entry::Occupied(changed) => {
+                debug_assert_eq!(
+                    change.previous.map(|previous| previous.deadline_ms),
+                    changed.get().now.as_ref().map(|record| record.deadline_ms()),
+                    "exact index: a change does not follow the one before it"
+                );
+                changed.into_mut().now = change.now;
+            }
             Entry::Vacant(entry) => drop(entry.insert(change)),
         }
     }
@@ -240,6 +247,10 @@ pub(crate) fn batch(
         }
         let previous_ms = previous.map(|previous| previous.deadline_ms);
         let now_ms = now.as_ref().map(|record| record.deadline_ms());
+        debug_assert!(
+            now_ms.is_none_or(|ms| !purged.contains(&ms)),
+            "exact index: a record remains in the purged range {purged:?}"
+        );
         if previous_ms != now_ms {
             let stale_ms = previous_ms.filter(|ms| !purged.contains(ms));
             index.extend(stale_ms.map(|ms| (deadline_key(ms, name), None)));
