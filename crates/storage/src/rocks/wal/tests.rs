@@ -9,7 +9,6 @@ use crate::disk::{Batch, Disk as _, Durability, Family, Layout};
 use crate::rocks::RocksDisk;
 
 mod cases;
-mod former;
 
 /// A log file that RocksDB wrote, and where each of its records ends.
 fn written(values: impl IntoIterator<Item = Vec<u8>>) -> (Vec<u8>, Vec<usize>) {
