@@ -1,17 +1,19 @@
 //! Operator mistakes that must not stop a healthy cluster, and what the commands say during a repair.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
+use std::process::{ChildStderr, Stdio};
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tenure_jepsen::cluster::{Cluster, Node, Ports, READY_WITHIN};
 use tenure_jepsen::process::{Process, output, tenure};
 use tenure_jepsen::{eventually, http};
 
-use crate::restore::{acquire, complete, restore_flags, run, text, token};
+use crate::restore::{acquire, complete, restore_flags, run, serve, text, token};
 
 const OVERRIDE: &str = "--ignore-running-voters";
 
@@ -58,6 +60,75 @@ fn restore_refuses_to_take_the_place_of_a_member_while_the_others_serve() {
     // A drill has other addresses, and production keeps running.
     let free = Ports::draw();
     assert_eq!(restore("drill", [&free.http(1), &free.rpc(1)], &[]).0, 0);
+}
+
+/// Returns once the command says that it waits for a silent voter.
+fn meet_silence(arguments: &[&str]) -> (Process, BufReader<ChildStderr>) {
+    let mut process = Process::start(tenure(arguments).stderr(Stdio::piped()));
+    let (mut said, mut line) = (BufReader::new(process.0.stderr.take().unwrap()), String::new());
+    said.read_line(&mut line).unwrap();
+    assert!(line.contains("is silent"), "{line}");
+    (process, said)
+}
+
+#[test]
+fn restore_and_recover_do_not_take_paused_voters_for_stopped() {
+    let (mut cluster, home) = (Cluster::start(), tempfile::tempdir().unwrap());
+    let [backup, dir, interrupted] = ["backup", "a", "b"].map(|name| home.path().join(name));
+    save(&cluster, &backup);
+    drop(cluster.differing_states());
+    cluster.kill(3);
+    (1..=2).for_each(|id| cluster.pause(id));
+    let node = cluster.node(3).clone();
+    let restore = |dir| [&["restore", text(&backup)][..], &restore_flags(&node, dir)].concat();
+    let recover =
+        vec!["recover", "--data-dir", text(&node.data_dir), "--lost=1,2", "--old-cluster-stopped"];
+    let [mut impatient, waiting @ ..] = std::thread::scope(|threads| {
+        [restore(&interrupted), restore(&dir), recover]
+            .map(|words| threads.spawn(move || meet_silence(&words)))
+            .map(|thread| thread.join().unwrap())
+    });
+    impatient.0.signal(Signal::TERM);
+    assert_eq!(impatient.0.ends_within(READY_WITHIN).code(), None);
+    (1..=2).for_each(|id| cluster.resume(id));
+    for (mut process, said) in waiting {
+        let said = std::io::read_to_string(said).unwrap();
+        assert!(said.contains("responds to /readyz") && said.contains(OVERRIDE), "{said}");
+        assert_eq!(process.ends_within(READY_WITHIN).code(), Some(2));
+    }
+    assert!(!dir.exists() && !interrupted.exists());
+}
+
+#[test]
+fn a_recovered_standby_suggests_new_ids_for_the_old_voters() {
+    let (mut cluster, home, free) = (Cluster::of(1), tempfile::tempdir().unwrap(), Ports::draw());
+    let voter = cluster.node(1).clone();
+    let (http, rpc, data_dir) = (free.http(1), free.rpc(1), home.path().join("data"));
+    let standby = Node { id: 2, http, rpc, data_dir, ..voter.clone() };
+    let process = serve(&standby, &standby.data_dir, &["--join", &voter.http]);
+    eventually("it is a member", READY_WITHIN, || {
+        (members(&standby.http)?.len() == 2).then_some(())
+    });
+    drop(process);
+    cluster.kill(1);
+    let (code, said) = recover(&standby, "1", &["--yes"]);
+    assert!(code == 0 && said.contains("--id 11 ") && said.contains("promote 11 "), "{said}");
+}
+
+#[test]
+fn replace_does_not_ask_to_empty_a_replacement_that_is_running() {
+    let (mut cluster, home) = (Cluster::start(), tempfile::tempdir().unwrap());
+    let (leader, lost) =
+        (cluster.node(cluster.leader()).clone(), cluster.node(cluster.follower()).clone());
+    cluster.kill(lost.id);
+    let own = ["server", "--id=auto", "--http", &lost.http, "--rpc", &lost.rpc, "--data-dir"];
+    let _new = Process::start(tenure(&own).args([text(home.path()), "--join", &leader.http]));
+    eventually("it has joined", READY_WITHIN, || {
+        members(&cluster.node(cluster.leader()).http)?.get(3)?["matched_index"].as_u64()
+    });
+    let (code, _, said) =
+        run(&["cluster", "replace", &lost.id.to_string(), "--endpoints", &leader.http]);
+    assert!(code == 0 && said.contains("already running") && !said.contains("empty"), "{said}");
 }
 
 #[test]

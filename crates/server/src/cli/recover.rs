@@ -163,13 +163,13 @@ impl Recovery {
         let last = survey.last.with_context(|| format!("node {id} has no log"))?;
         let risk = self.risk(&survey.members, id, last)?;
         if !beginning.ignore_running_voters
-            && let Some(sign) = running_voters::find(&survey.members, id).await
+            && let Some(running) = running_voters::find(&survey.members, id, false).await?
         {
             say(format_args!(
-                "tenure: nothing was done: the old cluster is still serving, because {sign}. \
-                 A recovery would stop that cluster permanently. \
+                "tenure: nothing was done: {running}. A recovery would stop that cluster permanently. \
                  Stop all of its nodes first, or rehearse with `tenure backup save --stale`. If \
-                 that address belongs to something else now, pass --ignore-running-voters"
+                 that node cannot return, and a proxy or something else has its address, pass \
+                 --ignore-running-voters"
             ));
             return Ok(output::exit(USAGE));
         }

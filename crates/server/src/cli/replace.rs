@@ -43,7 +43,7 @@ pub(super) async fn replace(
     let Some(lost) = status.members.iter().find(|member| member.id == old) else {
         return Ok(refused("is not a member of this cluster"));
     };
-    if lost.silent_ms.is_some_and(|ms| ms < SILENT_MS) {
+    if responds(lost) {
         return Ok(refused("is responding, so it has not lost its disk; stop it first"));
     }
     let new = match successor(&status, lost) {
@@ -53,11 +53,16 @@ pub(super) async fn replace(
             Err(answer) => return Ok(answer),
         },
     };
-    say(format_args!(
-        "node {new} replaces node {old}: start it again at {}, with an empty data directory and \
-         its previous settings",
-        lost.http
-    ));
+    let is_running = |it: &Member| it.id == new && it.matched_index.is_some() && responds(it);
+    if status.members.iter().any(is_running) {
+        say(format_args!("node {new} replaces node {old}, and is already running"));
+    } else {
+        say(format_args!(
+            "node {new} replaces node {old}. Unless you have already done so, start it at {}, with \
+             an empty data directory and the settings of node {old}",
+            lost.http
+        ));
+    }
     if lost.role != MemberRole::Learner {
         let promoted = steps.promote(new).await?;
         if promoted.status != 200 {
@@ -65,6 +70,15 @@ pub(super) async fn replace(
         }
     }
     steps.until_accepted(Method::DELETE, &format!("{MEMBERS}/{old}")).await
+}
+
+fn responds(member: &Member) -> bool {
+    member.silent_ms.is_some_and(|ms| ms < SILENT_MS)
+}
+
+/// What a membership change waits for. The API reports one that comes too early as `overloaded`.
+pub(super) fn waiting_for(answer: &Answer) -> String {
+    format!("waiting: {}", http::detail(answer).trim_start_matches("the node is overloaded: "))
 }
 
 /// The member that was set aside for the addresses of a lost one.
@@ -168,8 +182,22 @@ impl Steps<'_> {
             if !early.iter().any(|code| code.row().status == answer.status) {
                 return Ok(answer);
             }
-            progress.show(&http::detail(&answer));
+            progress.show(&waiting_for(&answer));
             sleep(AGAIN).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_learner_that_is_behind_is_not_called_overloaded() {
+        let reason = "node 4 is 2000 log entries behind".to_owned();
+        let Response { status, body, .. } =
+            Response::refused(&Refusal::Overloaded { reason, retry_after_ms: 1 });
+        let answer = Answer { status, body: body.into(), node: None };
+        assert_eq!(waiting_for(&answer), "waiting: node 4 is 2000 log entries behind");
     }
 }

@@ -66,6 +66,9 @@ pub(crate) struct Args {
     cluster_id: Option<String>,
     #[command(flatten)]
     beginning: Beginning,
+    /// Whether a voter that stays silent counts as stopped.
+    #[arg(skip)]
+    pub(crate) silence_is_stopped: bool,
 }
 
 /// How a new cluster follows an old one.
@@ -147,14 +150,15 @@ impl Args {
         // `cluster replace` changes it.
         if let Some(member) = old.iter().find(|it| it.http == http || it.rpc == rpc)
             && !beginning.ignore_running_voters
-            && let Some(sign) = running_voters::find(&old, member.id).await
+            && let Some(running) =
+                running_voters::find(&old, member.id, self.silence_is_stopped).await?
         {
             say(format_args!(
-                "tenure: nothing was done: the old cluster is still serving, because {sign}. A \
-                 restore would stop that cluster permanently, and lose its results since the backup. \
-                 If only node {id} has lost its disk, run `tenure cluster replace {id}` instead. \
-                 Otherwise stop all old nodes first. If that address belongs to something else now, \
-                 pass --ignore-running-voters"
+                "tenure: nothing was done: {running}. A restore would stop that cluster permanently, \
+                 and lose its results since the backup. If only node {id} has lost its disk, run \
+                 `tenure cluster replace {id}` instead. Otherwise stop all old nodes first. If that \
+                 node cannot return, and a proxy or something else has its address, pass \
+                 --ignore-running-voters"
             ));
             return Ok(output::exit(USAGE));
         }
@@ -301,12 +305,25 @@ fn next_steps(dir: &Path, begin: &Begin, old: &[MemberSaved], is_secured: bool) 
     );
     // The RPC port knows a node by its certificate, where the HTTP port would ask for a credential.
     let this = quoted(if is_secured { rpc } else { http });
+    // A standby's old voters keep their disks, so their IDs are not used again: 1 becomes 11.
+    let is_standby = old.iter().any(|it| it.id == id && !it.votes);
+    let highest = old.iter().map(|it| it.id).fold(id, u64::max);
+    let offset = if is_standby { highest.next_multiple_of(10) } else { 0 };
     for other in old.iter().filter(|it| it.id != id && it.http != *http && it.rpc != *rpc) {
+        let id = other.id + offset;
+        if is_standby && is_secured {
+            steps += &format!(
+                "\nGive the machine of node {} a new ID:\n  \
+                 tenure cert node --ca-key ca.key --node {} --join {this} --out node-{id}",
+                other.id,
+                quoted(&format!("{id}={},{}", other.http, other.rpc))
+            );
+        }
         let empty = match is_secured {
             true => String::new(),
-            false => format!(" --data-dir {}", quoted(&format!("{dir}-node-{}", other.id))),
+            false => format!(" --data-dir {}", quoted(&format!("{dir}-node-{id}"))),
         };
-        let (id, server) = (other.id, server(other.id, &other.http, &other.rpc));
+        let server = server(id, &other.http, &other.rpc);
         steps += &format!(
             "\nLet node {id} join, on its machine and with an empty data directory:\n  \
              {server}{empty} --join {this}"
@@ -316,7 +333,10 @@ fn next_steps(dir: &Path, begin: &Begin, old: &[MemberSaved], is_secured: bool) 
                 &format!("\nOnce it has joined:\n  tenure cluster promote {id} --endpoints {this}");
         }
     }
-    if is_secured && old.iter().any(|it| usize::try_from(it.id).is_ok_and(|id| id > old.len())) {
+    if is_secured
+        && !is_standby
+        && old.iter().any(|it| usize::try_from(it.id).is_ok_and(|id| id > old.len()))
+    {
         steps += "\nA replacement node uses the directory and settings of the node that it \
             replaced. Use that directory above, and put the id from above into its settings.";
     }
