@@ -454,15 +454,20 @@ class Connections:
 
     async def _look_up(self, host: str, port: int) -> list[Any]:
         """The loop's own lookups would fill the application's executor, and delay its shutdown."""
-        lookup, woken = self._lookups.join(host, port), self._loop.create_future()
+        woken = self._loop.create_future()
         wake_up = partial(self._loop.call_soon_threadsafe, resolve_future, woken)
-        lookup.wakers.add(wake_up)
+        with self._lookups.join(host, port, wake_up) as wait:
+            while (pause := wait.next_pause()) is not None:
+                await asyncio.wait([woken], timeout=pause)
         try:
-            if not lookup.has_ended:
-                await woken
-        finally:
-            lookup.wakers.discard(wake_up)
-        return lookup.addresses()
+            return wait.addresses()
+        except socket.gaierror:
+            if _has_own_resolver(self._loop):
+                # It may raise errors of its own, which must not end the call.
+                with contextlib.suppress(Exception):
+                    if found := await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+                        return found
+            raise
 
     async def _connect(self, found: list[Any]) -> socket.socket:
         """Connects to the first result of ``getaddrinfo`` that accepts."""
@@ -490,3 +495,10 @@ class Connections:
             data = bundle.request(self._cluster.current_credential())
             return await connection.exchange(data, handshake.Reader())
         return b""
+
+
+def _has_own_resolver(loop: asyncio.AbstractEventLoop) -> bool:
+    """The loops of asyncio and uvloop would only ask the system again."""
+    module = getattr(loop.getaddrinfo, "__module__", None)
+    is_wrapped = hasattr(loop.getaddrinfo, "__wrapped__")
+    return is_wrapped or module not in ("asyncio.base_events", "uvloop.loop")

@@ -340,14 +340,14 @@ class Connections:
         return connection
 
     def _look_up(self, address: Address, until: float) -> list[Any]:
-        lookup, woken = self._lookups.join(address.host, address.port), _Wakeup()
-        lookup.wakers.add(woken.ring)
-        try:
-            if not lookup.has_ended:
-                woken.wait(_left(until))
-        finally:
-            lookup.wakers.discard(woken.ring)
-        return lookup.addresses()
+        woken = _Wakeup()
+        with self._lookups.join(address.host, address.port, woken.ring) as wait:
+            while (pause := wait.next_pause()) is not None:
+                left = _left(until)
+                woken.wait(min(pause, left))
+                if left <= pause:
+                    break
+        return wait.addresses()
 
 
 def _is_connecting_replaced() -> bool:
