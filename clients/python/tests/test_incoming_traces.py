@@ -123,3 +123,18 @@ def test_a_lock_in_a_synchronous_dependency_logs_nothing(traces: Traces) -> None
     with traces.instrumented(Node().client()) as client:
         asyncio.run(post_asgi(app))
     assert traces.by_name()["tenure.lock"].attributes["tenure.outcome"] == "ran"
+
+
+@pytest.mark.parametrize("keeps", [False, True])
+def test_instrumentation_that_is_imported_but_unused(traces: Traces, keeps: bool) -> None:
+    app = flask.Flask(__name__)
+    app.add_url_rule("/", "order", lambda: ("made", traces.query().status), methods=["POST"])
+    with Node().client() as client:
+        options: Any = {"keep_span_current": True} if keeps else {}
+        instrument(client, tracer_provider=traces.provider, **options)
+        site = werkzeug.test.Client(wsgi.Idempotency(app, client, "shop", lambda _: "ada"))
+        site.post("/", headers=HEADERS, buffered=True)
+    if keeps:
+        traces.check(has_server_span=False)
+    else:
+        assert traces.by_name()["query"].parent is None

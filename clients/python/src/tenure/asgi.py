@@ -66,6 +66,12 @@ class Idempotency:
     engine or session factory (synchronous or asynchronous), an asyncpg Pool, an AsyncAdapter, or a
     function that returns an async context manager for a connection. ``receipt_schema`` is the
     database schema of the table ``tenure_receipts``.
+
+    A deduplicated handler runs in its own task, so that it survives a disconnect. By default, a
+    request with a key enters that task before ``principal`` is called, so that both can share a
+    task-scoped session. With ``inline_principal``, that function and the handler of an anonymous
+    request stay in the caller's task, as they always do with ``receipt``. Set it if outer
+    middleware owns a task-scoped session, or cancels handlers that use anyio's shield.
     """
 
     def __init__(
@@ -78,12 +84,14 @@ class Idempotency:
         *,
         receipt: Any = None,
         receipt_schema: str | None = None,
+        inline_principal: bool = False,
     ) -> None:
         if not isinstance(client, AsyncClient):
             raise TypeError("an ASGI application needs a tenure.AsyncClient")
         self._app = app
         self._client = client
         self._principal = principal
+        self._is_principal_inline = inline_principal or receipt is not None
         self._gate = RequestGuard(
             client, service, options or Options(), has_receipt=receipt is not None
         )
@@ -114,7 +122,7 @@ class Idempotency:
         except Problem as problem:
             await _answer(send, guard.refusal(problem))
             return
-        if self._backend is None and field is not None:
+        if field is not None and not self._is_principal_inline:
             await self._in_one_task(scope, field, receive, send)
             return
         principal = await self._find_principal(scope)

@@ -51,6 +51,7 @@ def instrument(
     tracer_provider: trace.TracerProvider | None = None,
     meter_provider: metrics.MeterProvider | None = None,
     include_keys: bool = False,
+    keep_span_current: bool = False,
 ) -> None:
     """Turns on OpenTelemetry spans and metrics for the ``once`` and ``lock`` calls of ``client``,
     and for the requests of any middleware that uses it. Call this function once, at startup.
@@ -58,10 +59,15 @@ def instrument(
     The providers default to the global ones. Spans omit idempotency keys, unless ``include_keys``
     adds them as the attribute ``tenure.key``. An exception from the SDK never fails a call, and is
     logged once per exception type.
+
+    Once a web framework's instrumentation is imported, a wrapped handler without an outer span
+    starts with no current span, so that the instrumentation can create its server span. If the
+    application is not instrumented, set ``keep_span_current`` to make the handler's spans children
+    of ``tenure.action``.
     """
     tracer = trace.get_tracer("tenure", tracer_provider=tracer_provider)
     meter = metrics.get_meter("tenure", meter_provider=meter_provider)
-    client._cluster.telemetry = Telemetry(tracer, meter, include_keys)
+    client._cluster.telemetry = Telemetry(tracer, meter, include_keys, keep_span_current)
     hooks.on_batch = _link
 
 
@@ -99,8 +105,15 @@ def _link(parents: Iterable[str | None]) -> None:
 class Telemetry:
     """The instruments of one client. Only this package uses the class."""
 
-    def __init__(self, tracer: trace.Tracer, meter: metrics.Meter, include_keys: bool) -> None:
+    def __init__(
+        self,
+        tracer: trace.Tracer,
+        meter: metrics.Meter,
+        include_keys: bool,
+        keep_span_current: bool = False,
+    ) -> None:
         self.tracer, self.include_keys = tracer, include_keys
+        self.keep_span_current = keep_span_current
         self.calls = meter.create_counter("tenure.client.calls", "{call}", "Calls by outcome")
         seconds = functools.partial(
             meter.create_histogram, unit="s", explicit_bucket_boundaries_advisory=_BUCKETS
@@ -156,7 +169,8 @@ class _SpanWatch(Watch):
         if headers is not None and not trace.get_current_span().get_span_context().is_valid:
             self._continue_trace(headers)
             # Under a current span, that instrumentation would create no server span.
-            if any(module in sys.modules for module in _SERVER_SPANS):
+            is_imported = any(module in sys.modules for module in _SERVER_SPANS)
+            if is_imported and not self._telemetry.keep_span_current:
                 self._for_handler = outer
         self._span = self._enter(f"tenure.{operation}", self._labels) or trace.INVALID_SPAN
 
