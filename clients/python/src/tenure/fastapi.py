@@ -1,8 +1,8 @@
 """A SQLAlchemy session for FastAPI handlers that run both with and without an idempotency key."""
 
 import inspect
-from collections.abc import Iterator
-from typing import Any, Callable, Optional, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Iterator
+from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar
 
 from fastapi import Depends, Request
 from sqlalchemy.orm import Session
@@ -12,9 +12,13 @@ from tenure._internal.receipts.request import open_request
 from tenure.errors import InvalidArgument
 from tenure.receipts.on_threads import InThread
 
-__all__ = ["session_dependency"]
+if TYPE_CHECKING:
+    from sqlalchemy.ext.asyncio import AsyncSession
+
+__all__ = ["async_session_dependency", "session_dependency"]
 
 AnySession = TypeVar("AnySession", bound=Session)
+AnyAsyncSession = TypeVar("AnyAsyncSession", bound="AsyncSession")
 
 # Before FastAPI 0.118, a dependency ended before the response anyway.
 _BEFORE_RESPONSE: dict[str, Any] = (
@@ -66,9 +70,7 @@ def session_dependency(
             if commit_on_return:
                 session.commit()
         except BaseException as error:
-            running = open_request()
-            if running is not None and isinstance(error, Exception) and is_failure(error):
-                running.has_session_failed = True
+            _note_failure(error)
             session.rollback()
             raise
 
@@ -78,6 +80,63 @@ def session_dependency(
         return found
 
     return get_session
+
+
+def async_session_dependency(
+    sessions: Callable[[], AnyAsyncSession], *, commit_on_return: bool = True
+) -> Callable[..., Awaitable[AnyAsyncSession]]:
+    """Returns a FastAPI dependency that provides a SQLAlchemy ``AsyncSession``, for ``async def``
+    handlers. It commits and rolls back as :func:`session_dependency` does, so one handler works
+    with and without a key.
+
+    ``sessions`` is an ``async_sessionmaker``. Also pass it to ``tenure.asgi.Idempotency`` as
+    ``receipt``. With ``binds=`` or a custom ``get_bind``, a session could commit outside the
+    receipt, so the dependency raises :class:`tenure.InvalidArgument` in every request.
+
+    In a deduplicated request, the session shares a connection with ``request.state.transaction``.
+    Write through only one of them, because the session's rollback also undoes what the other has
+    written since the session's savepoint began.
+    """
+    # It needs greenlet, which a synchronous application may not have.
+    from tenure._internal.receipts import async_sessions
+
+    async def opened(request: Request) -> AsyncIterator[AnyAsyncSession]:
+        session = sessions()
+        async_sessions.check(session)
+        async with session:
+            joined = await async_sessions.join(session, commit_on_return=commit_on_return)
+            if joined is not None:
+                # The middleware takes this as the use of its transaction.
+                _ = request.state.transaction
+            yield session
+            if joined is not None:
+                # Before FastAPI 0.118, the session closes while the transaction is still open.
+                await session.run_sync(joined.protect_commits)
+
+    async def committing(session: Any = Depends(opened)) -> AsyncIterator[AnyAsyncSession]:  # noqa: B008
+        try:
+            yield session
+            if commit_on_return:
+                await session.commit()
+        except Exception as error:
+            # After a cancellation, only the close is safe to await. It rolls back too.
+            _note_failure(error)
+            await session.rollback()
+            raise
+
+    async def get_session(
+        session: Any = Depends(committing, **_BEFORE_RESPONSE),  # noqa: B008
+    ) -> AnyAsyncSession:
+        found: AnyAsyncSession = session
+        return found
+
+    return get_session
+
+
+def _note_failure(error: BaseException) -> None:
+    running = open_request()
+    if running is not None and isinstance(error, Exception) and is_failure(error):
+        running.has_session_failed = True
 
 
 def _session_of(

@@ -28,7 +28,7 @@ from tenure._internal.receipts.database import (
 from tenure._internal.receipts.dialects import Fault
 from tenure._internal.receipts.isolation import is_higher
 from tenure._internal.receipts.lifetime import Lifetime, after_response, current_task
-from tenure._internal.receipts.request import note_savepoint
+from tenure._internal.receipts.request import note_savepoint, open_request
 from tenure.errors import InvalidArgument, ReceiptError
 from tenure.receipts.adapter import Adapter, CommitHook, Rows, T
 from tenure.receipts.sqlalchemy_2 import Connection, Engine
@@ -51,8 +51,10 @@ def run(
         adapter = SQLAlchemyConnection(db, facade, is_nested, is_owned)
         return run_blocking(work(Database(adapter, is_savepoint=is_nested)))
     session = db() if isinstance(db, scoped_session) else db
-    # Only a blocking session of a request runs on savepoints by itself.
-    is_savepoint = is_nested and facade is None
+    # Of a request's sessions, only its own AsyncSession does not run on savepoints by itself.
+    request = open_request()
+    is_joined = request is not None and facade in request.sessions
+    is_savepoint = is_joined or (is_nested and facade is None)
     in_session = SQLAlchemySession(session, facade, is_owned, is_savepoint)
     return run_blocking(work(Database(in_session, is_savepoint=is_savepoint)))
 
@@ -244,7 +246,7 @@ def checking_isolation(session: Session, isolation: str | None) -> Iterator[None
         arguments = dict(bind_arguments or {})
         if "isolation_level" in options and session.get_bind(**arguments) is session.get_bind():
             actual = isolation or connect().get_isolation_level()
-            _require_level(options.pop("isolation_level"), actual, is_chosen=isolation is not None)
+            require_level(options.pop("isolation_level"), actual, is_chosen=isolation is not None)
         return connect(bind_arguments, options or None)
 
     is_outermost = vars(session).setdefault("connection", connection) is connection
@@ -255,7 +257,7 @@ def checking_isolation(session: Session, isolation: str | None) -> Iterator[None
             del vars(session)["connection"]
 
 
-def _require_level(wanted: str, actual: str, *, is_chosen: bool) -> None:
+def require_level(wanted: str, actual: str, *, is_chosen: bool) -> None:
     if is_higher(wanted, actual):
         message = (
             f"a body asks for {wanted}, but its receipt's transaction runs at {actual}: "

@@ -325,6 +325,7 @@ class _RequestTransaction(Transaction):
 
     async def run_body(self, database: Database, tx: Any) -> Any:
         request, outer = self.request, handling.get()
+        request.isolation = self.isolation
 
         def body(given: Any) -> Any:
             request.tx, request.adapter = given, database.adapter

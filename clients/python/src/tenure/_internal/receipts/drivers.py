@@ -62,7 +62,7 @@ def run(db: Any, work: Work[T]) -> T:
 async def arun(db: Any, work: Work[T], *, is_owned: bool = False) -> T:
     """``is_owned`` means that Tenure has checked ``db`` out, so that it ends with the body."""
     request = open_request()
-    is_nested = request is not None and db is request.tx and not _is_blocking(db)
+    is_nested = request is not None and request.is_handle(db) and not _is_blocking(db)
     if request is not None and is_nested and isinstance(request.adapter, AsyncAdapter):
         return await work(Database(_Savepoint(db, request.adapter), is_savepoint=True))
     if _is(db, _ASYNC_ALCHEMY, "async_scoped_session"):

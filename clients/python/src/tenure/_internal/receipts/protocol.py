@@ -180,9 +180,8 @@ class Transaction:
             return await database.call(tx, self.body)
 
         def body(given: Any) -> Any:
-            return (
-                lifetime.run_nested(self.body, given) if given is request.tx else self.body(given)
-            )
+            is_nested = request.is_handle(given)
+            return lifetime.run_nested(self.body, given) if is_nested else self.body(given)
 
         return await database.call(tx, body)
 

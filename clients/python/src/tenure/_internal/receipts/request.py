@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Container
 from contextvars import ContextVar
 from typing import Any, Callable
 
@@ -22,21 +22,31 @@ class OpenRequest:
         """None until the handler begins."""
         self.tx: Any = None
         """What the handler writes through. None unless the handler is running."""
+        self.sessions: Container[object] = ()
+        """The handler's asynchronous sessions, which run on savepoints of ``tx``."""
+        self.isolation: str | None = None
+        """The level that the middleware's option has chosen."""
         self.keeps_writes = False
         self.has_session_failed = False
         """Whether ``session_dependency`` has rolled back, because the handler raised an error."""
         self.on_blocking_write: Callable[[], object] = bool
         """Called before a blocking session writes on the thread of the event loop."""
         self.before_commit: list[Callable[[Any], Awaitable[None]]] = []
+        self.after_end: list[Callable[[], None]] = []
         self.clean_ups: list[Callable[[], Awaitable[None]]] = []
         self._joined: list[tuple[Ledger, str]] = []
-        self._has_committed: bool | None = None
+        self.has_committed: bool | None = None
+        """None until the transaction has ended."""
+
+    def is_handle(self, db: object) -> bool:
+        """Whether ``db`` writes through this transaction."""
+        return db is self.tx or db in self.sessions
 
     def join(self, ledger: Ledger, step: str) -> None:
         ledger.succeed(step, is_pending=True)
         self._joined.append((ledger, step))
-        if self._has_committed is not None:
-            ledger.settle(step, self._has_committed)
+        if self.has_committed is not None:
+            ledger.settle(step, self.has_committed)
         elif isinstance(self.adapter, Adapter) and self.adapter.in_transaction():
             self.adapter.watch(_SavepointWatch(ledger, step))
 
@@ -52,9 +62,11 @@ class OpenRequest:
         return rolled_back
 
     def end(self, *, has_committed: bool) -> None:
-        self._has_committed = has_committed
+        self.has_committed = has_committed
         for ledger, step in self._joined:
             ledger.settle(step, has_committed)
+        for hook in self.after_end:
+            hook()
 
 
 class _SavepointWatch(CommitHook):

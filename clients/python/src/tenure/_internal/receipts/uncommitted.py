@@ -9,6 +9,10 @@ from tenure._internal.receipts.dialects import is_write
 from tenure.errors import ReceiptError
 
 
+def writes(state: ORMExecuteState) -> bool:
+    return state.statement.is_dml or is_write(getattr(state.statement, "text", ""))
+
+
 class Uncommitted:
     """The sessions of a request share one connection. So the rollback of one session's savepoint
     would also undo what another session has committed since that savepoint began."""
@@ -41,8 +45,7 @@ class Uncommitted:
         self._has_written = True
 
     def do_orm_execute(self, state: ORMExecuteState) -> None:
-        text = getattr(state.statement, "text", "")
-        self._has_written |= state.statement.is_dml or is_write(text)
+        self._has_written |= writes(state)
 
     def after_transaction_end(self, _: Session, ended: SessionTransaction) -> None:
         if ended.parent is None:
