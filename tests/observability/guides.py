@@ -183,14 +183,14 @@ def migrate(run: Run) -> None:
 def middleware(run: Run) -> None:
     app, pay = Flask("shop"), Mock(side_effect=[("down", 500), ("paid", 201)])
     app.add_url_rule("/pay", "pay", lambda: pay(), methods=["POST"])
-    run(app=app, authenticated_user=lambda _environ: "ada")
+    run(app=app, current_user=Mock(get_id=lambda: "ada"))
     post = partial(app.test_client().post, "/pay", headers={"Idempotency-Key": "1"})
     assert [post().status_code for _ in range(3)] == [500, 201, 201]
 
 
 def existing_application(run: Run) -> None:
-    """The Python client's tests use these recipes."""
-    assert run(app=Flask("shop"), client=Client("localhost:1")).declining is False
+    """The Python client's tests use this recipe."""
+    run(app=Flask("shop"), client=Client("localhost:1"))
 
 
 def receipts_guide(run: Run) -> None:

@@ -4,6 +4,7 @@ runs it as a program."""
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import sys
 import uuid
@@ -16,7 +17,8 @@ from django.conf import settings
 
 import manual
 
-WRAPPER, RECEIPTS = manual.blocks(manual.README, "Django")
+WRAPPER = manual.example("django_wsgi")
+[RECEIPTS] = manual.blocks(manual.README, "Django")
 PLAIN = [
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.contrib.auth.middleware.AuthenticationMiddleware",
@@ -27,6 +29,7 @@ given = manual.run(
     MIDDLEWARE=list(PLAIN),
     three_sends=manual.three_sends,
 )
+given.INSTALLED_APPS += ["rest_framework.authtoken"]
 DATABASE = {
     "ENGINE": "django.db.backends.postgresql",
     "HOST": "127.0.0.1",
@@ -76,6 +79,7 @@ urlpatterns = [path("orders", order)]
 OrderTests = manual.run(
     manual.DJANGO_TEST,
     **globals(),
+    BytesIO=io.BytesIO,
     Order=Group,
     send_three_times=manual.three_sends.send_three_times,
 ).OrderTests

@@ -8,16 +8,20 @@ from types import ModuleType
 from typing import Any
 
 README = Path(__file__).parents[1] / "README.md"
-GUIDE = Path(__file__).parents[3] / "docs/use/existing-application.md"
+GUIDE = Path(__file__).parents[3] / "docs/use/request-receipts.md"
 
 
 def blocks(page: Path, heading: str) -> list[str]:
-    section = page.read_text().partition(f"\n### {heading}\n")[2].partition("\n##")[0]
+    section = page.read_text().partition(f"## {heading}\n")[2].partition("\n##")[0]
     return re.findall(r"```py(?:thon)?\n(.*?)```", section, re.DOTALL)
 
 
+def example(name: str) -> str:
+    return (README.parent / "examples" / f"{name}.py").read_text()
+
+
 def at_step(step: int, code: str) -> str:
-    return code if step == 2 else re.sub(r"(?m)^.*# step 2\n", "", code)
+    return code if step == 2 else re.sub(r"(?m)^.*# receipts\n", "", code)
 
 
 def run(code: str, **stand_ins: object) -> Any:
@@ -27,5 +31,5 @@ def run(code: str, **stand_ins: object) -> Any:
     return module
 
 
-HELPER, DJANGO_SETTINGS, DJANGO_TEST, FASTAPI_TEST = blocks(GUIDE, "Test with three sends")
-three_sends = run(HELPER)
+DJANGO_SETTINGS, DJANGO_TEST, FASTAPI_TEST = blocks(GUIDE, "Test with three sends")
+three_sends = run(example("three_sends"))

@@ -214,3 +214,58 @@ def test_the_lock_timeout_ends_a_freeze_of_the_event_loop(site: Site) -> None:
             assert has_locked.wait(PATIENCE)
             second = http.post("/blocking", headers={"Idempotency-Key": "2"})
     assert (first.result().status_code, second.status_code) == (200, 500)
+
+
+@on_postgresql
+@STEPS
+def test_fastapi_with_asyncio(site: Site, step: int) -> None:
+    code = manual.at_step(step, manual.example("fastapi_async"))
+    code = code.replace("postgresql+psycopg://localhost/shop", str(site.engine.url))
+    code = code.replace("INTO orders", f"INTO {site.name}").replace('"shop"', repr(site.name))
+    page = manual.run(code)
+    page.user_of_token = {"ada": 7}.get
+    with TestClient(page.app, headers={"Authorization": "Bearer ada"}) as http:
+        site.check(partial(http.post, "/orders"), step)
+        assert http.portal is not None
+        http.portal.call(page.engine.dispose)
+
+
+def test_django_with_tokens_cors_and_a_cart() -> None:
+    program = [sys.executable, str(Path(__file__).with_name("django_existing.py"))]
+    environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src")}
+    ran = subprocess.run(program, env=environment, capture_output=True, text=True, check=False)
+    assert (ran.returncode, "Ran 5 tests" in ran.stderr) == (0, True), ran.stderr
+
+
+@on_postgresql
+def test_three_sends_find_a_mail_from_a_thread(site: Site) -> None:
+    class Slow(threading.Thread):
+        """Sends only once somebody waits for it."""
+
+        def run(self) -> None:
+            is_awaited.wait(PATIENCE)
+            mails.append("mail")
+
+        def join(self, timeout: float | None = None) -> None:
+            is_awaited.set()
+            super().join(timeout)
+
+    app, is_awaited = site.fastapi().app, threading.Event()
+    mails: list[str] = []
+    app.post("/mails")(lambda: Slow(daemon=True).start())
+    with TestClient(app, headers={"Authorization": "Bearer ada"}) as http:
+        with pytest.raises(AssertionError, match="escaped"):
+            manual.three_sends.send_three_times(partial(http.post, "/mails"), mails.copy)
+
+
+@on_postgresql
+def test_only_the_principal_keeps_a_replay_from_a_user_who_lost_a_role(site: Site) -> None:
+    page, admins = site.fastapi(1), {"ada": 7}
+    page.app.post("/admin")(lambda: fastapi.Response(status_code=201 if admins else 403))
+    headers = {"Authorization": "Bearer ada", "Idempotency-Key": "k"}
+    with TestClient(page.app, headers=headers) as http:
+        http.post("/admin")
+        admins.clear()
+        assert http.post("/admin").status_code == 201
+        page.user_of_token = admins.get
+        assert http.post("/admin").status_code == 403

@@ -1,7 +1,7 @@
 /**
- * A test for your own application with receipts. It finds a write, a task or a mail that escapes the
- * request's transaction. In the test settings only, add `store` to the middleware's options. Then
- * send each keyed write of a logged-in user through `sendThreeTimes`, one at a time.
+ * A test for your own application with whole-request receipts. It finds a write, a task or a mail
+ * that escapes the request's transaction. In the test settings only, add `store` to the middleware's
+ * options. Then send each keyed write of a logged-in user through `sendThreeTimes`, one at a time.
  */
 
 import assert from "node:assert/strict";
@@ -22,6 +22,8 @@ export function store({ status, headers }: { status: number; headers: Headers })
  * Sends a request with one key: first to be rolled back, then to run, and then to be replayed.
  * `effects` returns a copy of all that a handler may change, such as rows, queued tasks and sent
  * mails. Leave out sequences, caches and deliberate writes outside of the transaction.
+ * If a handler starts work that it does not await, `effects` must wait for that work. `send` must
+ * open any upload anew, because a stream can be read only once.
  */
 export async function sendThreeTimes(
   send: (key: string) => Promise<Response>,

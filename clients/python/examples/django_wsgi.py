@@ -1,0 +1,72 @@
+"""A Django project's ``wsgi.py``, with the plain middleware around the application.
+
+It knows the users of sessions, and of Django REST Framework's authenticators. Those run twice, so a
+credential that is valid only once, or that signs the body, needs ``tenure.django.middleware``.
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterable
+from importlib.util import find_spec
+from typing import Any
+
+from django.conf import settings
+from django.contrib.auth import get_user
+from django.contrib.sessions.middleware import SessionMiddleware
+from django.core.handlers.wsgi import WSGIRequest
+from django.core.wsgi import get_wsgi_application
+from django.db import close_old_connections
+from django.http import HttpResponse
+from django.utils.module_loading import import_string
+
+from tenure import Client
+from tenure.django.principals import drf_user, user
+from tenure.wsgi import App, Environ, Idempotency, Options, Start
+
+CORS = "corsheaders.middleware.CorsMiddleware"
+HAS_REST_FRAMEWORK = find_spec("rest_framework") is not None
+
+
+def request_of(environ: Environ) -> WSGIRequest:
+    """A copy without the body, which can be read only once."""
+    return WSGIRequest({**environ, "wsgi.input": io.BytesIO(), "CONTENT_LENGTH": "0"})
+
+
+def user_of(environ: Environ) -> str | None:
+    close_old_connections()
+    request = request_of(environ)
+    SessionMiddleware(site).process_request(request)
+    request.user = get_user(request)
+    # Without a valid credential, drf_user returns a response. The view will send its own.
+    found = drf_user(request) if HAS_REST_FRAMEWORK else None
+    return found if isinstance(found, str) else user(request)
+
+
+def with_cors(app: App) -> App:
+    """Replays and refusals skip MIDDLEWARE, so this adds the headers of django-cors-headers."""
+    cors = import_string(CORS)(lambda _: HttpResponse())
+
+    def serve(environ: Environ, start_response: Start) -> Iterable[bytes]:
+        if environ["REQUEST_METHOD"] not in options.methods:
+            return app(environ, start_response)
+        added = cors(request_of(environ))
+        del added["Content-Type"]
+
+        def start(status: str, headers: list[tuple[str, str]], *error: Any) -> Any:
+            # A replay has the stored headers, which may be for another origin.
+            kept = [it for it in headers if it[0].lower() == "vary" or it[0] not in added]
+            return start_response(status, [*kept, *added.items()], *error)
+
+        return app(environ, start)
+
+    return serve
+
+
+# As in any wsgi.py, DJANGO_SETTINGS_MODULE must be set by now.
+site = get_wsgi_application()
+options = Options(
+    optional=True, allow_anonymous=True, exclude=["/admin/*", "/accounts/*", "/api/token/*"]
+)
+idempotent = Idempotency(site, Client(), "shop", user_of, options)
+application = with_cors(idempotent) if CORS in settings.MIDDLEWARE else idempotent
