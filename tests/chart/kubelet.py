@@ -31,13 +31,25 @@ class Zone:
 
     def __init__(self) -> None:
         self.kubelets: list[Kubelet] = []
+        self.records: list[tuple[str, str]] = []
         self.lock = threading.RLock()
+
+    @contextmanager
+    def record(self, ip: str, host: str) -> Iterator[None]:
+        """Meanwhile, the name resolves although it has no pod."""
+        with self.lock:
+            self.records.append((ip, host))
+            self.publish()
+        yield
+        with self.lock:
+            self.records.remove((ip, host))
+            self.publish()
 
     def publish(self) -> None:
         for kubelet in self.kubelets:
             others = [it for it in self.kubelets if kubelet.is_connected and it.is_connected]
             public = [host for it in others or [kubelet] for host in it.public]
-            write_hosts(kubelet.dns, kubelet.hosts + public)
+            write_hosts(kubelet.dns, kubelet.hosts + public + self.records)
 
 
 class Pod(threading.Thread):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 import signal
+import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -19,6 +20,8 @@ REGIONS = ("eu", "us", "ap")
 FUNCTIONS, INSTALL, RETIRE_FOUNDER = steps("Install three sites", PAGE)
 [CONNECT] = steps("Connect", PAGE)
 CREATE_KEYS, SHARE_KEYS, *DEPLOY = INSTALL.splitlines()
+[DISCARD_EU] = steps("Undo a split", PAGE)
+SPLIT = "split cluster"
 
 
 class Sites(Workstation):
@@ -72,6 +75,27 @@ class Sites(Workstation):
             return has_pod and text in site.pod(pod).container.log.read_text()
 
         eventually(f"{pod} in {region} says {text!r}", has_said)
+
+    def health(self, region: str) -> str:
+        return self.run(f"FROM={region} tenure cluster health {through(region)} 2>&1")
+
+    def reports_a_split(self, region: str) -> None:
+        eventually(f"{region} reports a split", lambda: SPLIT in self.health(region))
+
+    def has_no_alarm(self) -> None:
+        for region in REGIONS:
+            self.tenure(f"cluster health --strict {through(region)}")
+        eventually("no split", lambda: all(SPLIT not in self.health(it) for it in REGIONS))
+
+    def grants_nothing(self, region: str) -> None:
+        acquire = f"acquire pay order-1 --deadline 2s {through(region)}"
+        command = f'FROM={region} "$TENURE_BIN" {acquire}'
+        eventually(f"{region} waits for voters", lambda: "voters" in self.refused(command))
+
+    def stops_at_once(self, region: str) -> None:
+        """The preStop hook fails on a closed port, but would hang on a silent one."""
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection((self.sites[region].pod("tenure-0").container.ip, 7601))
 
     def lose_namespace(self, region: str) -> None:
         site = self.sites[region]
@@ -208,3 +232,105 @@ def test_no_call_fails_while_one_site_becomes_three(sites: Sites) -> None:
         sites.run(f"{' '.join(names)}\n{hand_over}")
         assert len(sites.one_voter_per_region()) == 3
     assert [sites.pay(region, region) for region in REGIONS] == ["before"] * 3
+    sites.has_no_alarm()
+
+
+def without_backups(sites: Sites, regions: str) -> None:
+    """Saves the time that their jobs take."""
+    for region in regions.split():
+        (sites.folder / f"{region}.yaml").write_text("backup: {enabled: false}")
+
+
+def test_a_second_founder_grants_nothing_and_is_reported(sites: Sites) -> None:
+    without_backups(sites, "eu us ap")
+    sites.run(f"{CREATE_KEYS}\n{SHARE_KEYS}")
+    sites.connect()
+    # Two founders start before their DNS records appear.
+    with sites.kubelet.cut_off():
+        for region in ("eu", "us"):
+            sites.run(f"deploy {region} --set site.founder=true --wait")
+            sites.grants_nothing(region)
+    for region in ("eu", "us"):
+        sites.says(region, "tenure-0", SPLIT)
+        sites.reports_a_split(region)
+    sites.run(f"{DISCARD_EU}deploy eu; deploy ap")
+    old = sites.one_voter_per_region()["tenure-0.eu"]
+    assert sites.pay("eu", "first") == "first"
+    sites.has_no_alarm()
+
+    # A site loses everything, and returns as a founder while the others are unreachable.
+    sites.lose_namespace("eu")
+    with sites.kubelet.cut_off():
+        sites.run(f"secrets eu\n{DEPLOY[0]} --wait")
+        sites.grants_nothing("eu")
+    sites.says("eu", "tenure-0", SPLIT)
+    for region in ("eu", "us"):
+        sites.reports_a_split(region)
+    assert sites.pay("us", "again") == "first"
+    sites.run(f"{DISCARD_EU}deploy eu")
+    assert sites.run("tenure backup inspect discarded.backup") == ""
+    sites.tenure(f"cluster replace {old}")
+    sites.one_voter_per_region()
+    assert sites.pay("eu", "again") == "first"
+    sites.has_no_alarm()
+
+
+def test_a_site_that_never_joined_can_correct_its_ca_and_cluster_id(sites: Sites) -> None:
+    without_backups(sites, "eu us")
+    sites.run(f"{CREATE_KEYS}\nsecrets eu; rm -r keys\n{CREATE_KEYS}\nsecrets us")
+    sites.connect()
+    sites.run("deploy us --set site.founder=true; deploy eu --set clusterId=wrong")
+    sites.says("eu", "tenure-0", "all sites need the same CA")
+    sites.run("kubectl delete secret tenure-ca tenure-admin; secrets eu")
+    sites.run("deploy eu --set clusterId=wrong")
+    ca = sites.get("secrets/tenure-ca")["data"]["ca.crt"]
+    assert sites.get("secrets/tenure-tls")["data"]["ca.crt"] == ca
+    # This updates the mounted Secrets, as a kubelet does.
+    sites.kubelet.pod("tenure-0").container.command([])
+    sites.says("eu", "tenure-0", "all sites need the same clusterId")
+    sites.stops_at_once("eu")
+    sites.run("deploy eu --wait")
+    assert "tenure-0.eu" in sites.members()
+
+    # A member would lose its peers with another CA.
+    sites.run(f"rm -r keys\n{CREATE_KEYS}\nkubectl delete secret tenure-ca tenure-admin")
+    sites.run("secrets eu; deploy eu")
+    assert sites.get("secrets/tenure-tls")["data"]["ca.crt"] == ca
+
+
+def test_a_restore_keeps_the_survivors_results_and_raises_no_alarm(sites: Sites) -> None:
+    without_backups(sites, "eu ap")
+    install(sites, "eu us ap")
+    sites.run("kubectl --context us wait --for=condition=Complete job --all --timeout=3m")
+    assert sites.pay("us", "after-the-backup") == "after-the-backup"
+    save = f"tenure backup save - --stale {through('us')} | tenure backup inspect -"
+    eventually("us has the result", lambda: "complete" in sites.run(save))
+    for region in ("eu", "ap"):
+        sites.lose_namespace(region)
+        sites.run(f"secrets {region}")
+    sites.run("deploy eu")
+    sites.says("eu", "tenure-0", "no id yet")
+    sites.stops_at_once("eu")
+
+    back_up, restore = steps("A majority is lost", PAGE)
+    *restore_us, deploy_all = restore.splitlines()
+    sites.run(back_up)
+    # A load balancer without a pod accepts connections.
+    with (
+        socket.create_server(("127.2.0.1", 7601)),
+        sites.kubelet.zone.record("127.2.0.1", "tenure-0.ap.tenure.example.com"),
+    ):
+        sites.run("\n".join(restore_us))
+    sites.says("us", "tenure-restore", "is silent")
+    sites.run(deploy_all)
+    sites.one_voter_per_region()
+    assert [sites.pay(region, region) for region in REGIONS] == ["after-the-backup"] * 3
+    sites.has_no_alarm()
+
+    drill = (
+        "helm --kube-context us upgrade --install drill ./chart -f sites.yaml --wait --set"
+        " site.domain=us.tenure.example.com,drill=true,backup.existingClaim=tenure-backup"
+    )
+    sites.run(f"{drill},restore.from=latest --wait-for-jobs; {drill}")
+    sites.has_no_alarm()
+    assert SPLIT not in sites.sites["us"].pod("drill-tenure-0").container.log.read_text()

@@ -110,7 +110,8 @@ def test_a_site_is_refused_unless_it_would_be_part_of_one_cluster(desk: Workstat
 def test_a_site_advertises_its_own_names_and_counts_all_voters(desk: Workstation) -> None:
     policy = "networkPolicy.enabled=true,site.networkPeers[0].ipBlock.cidr=10.0.0.0/8"
     others = "monitoring.serviceMonitor=true,settings.metrics_open=true,site.join=a.us.example:1"
-    desk.run(f"{site(desk, f'{policy},{others},replicas=2')} > all.yaml")
+    render = site(desk, f"{policy},{others},replicas=2")
+    desk.run(f"sed -i /external-dns.alpha/d sites.yaml; {render} > all.yaml")
     desk.run("kubectl create --dry-run=server -f all.yaml")
     named = objects((desk.folder / "all.yaml").read_text())
     assert settings(named)["TENURE_RPC"] == "$(POD_NAME).eu.tenure.example.com:7701"
@@ -128,6 +129,25 @@ def test_a_site_advertises_its_own_names_and_counts_all_voters(desk: Workstation
     assert "TENURE_VOTERS" not in settings(objects(desk.run(site(desk, "site.voters=0"))))
     restore = desk.run(site(desk, "restore.from=latest,restore.otherSitesStopped=true"))
     assert "--rpc=tenure-0.eu.tenure.example.com:7701" in restore
+
+
+def test_voting_sites_expect_each_other_and_keep_source_addresses(desk: Workstation) -> None:
+    named = objects(desk.run(site(desk, "site.founder=true")))
+    assert settings(named)["TENURE_WAIT_FOR_VOTERS"] == "true"
+    peers = [f"tenure-0.{it}.tenure.example.com:7701" for it in ("eu", "us", "ap")]
+    assert settings(named)["TENURE_EXPECTED_PEERS"] == ",".join(peers)
+    service = named["Service/tenure-0"]
+    assert service["spec"]["externalTrafficPolicy"] == "Local"
+    annotations = {f"external-dns.{it}kubernetes.io/hostname" for it in ("", "alpha.")}
+    assert set(service["metadata"]["annotations"]) == annotations
+
+    learners = desk.run(site(desk, "site.voters=0,site.podServices.type=ClusterIP"))
+    assert not re.search("WAIT_FOR_VOTERS|EXPECTED_PEERS|externalTrafficPolicy", learners)
+    # As after `--reuse-values`, which omits the defaults of newer charts.
+    absent = "site.waitForVoters=null,site.podServices.externalTrafficPolicy=null"
+    reused = desk.run(site(desk, absent))
+    assert "EXPECTED_PEERS" in reused
+    assert not re.search("WAIT_FOR_VOTERS|externalTrafficPolicy", reused)
 
 
 def test_a_drill_is_no_site(desk: Workstation) -> None:

@@ -8,6 +8,7 @@ mod backups;
 mod certificates;
 mod founder;
 mod guards;
+mod node_id;
 mod setup;
 mod site;
 mod state;
@@ -43,4 +44,10 @@ impl Args {
             Action::Restore(args) => args.run(format).await,
         }
     }
+}
+
+/// The arguments of another command, from these words and the environment.
+fn parse<T: clap::Args>(words: impl IntoIterator<Item = String>) -> Result<T, clap::Error> {
+    let command = T::augment_args(clap::Command::new("tenure")).no_binary_name(true);
+    T::from_arg_matches(&command.try_get_matches_from(words)?)
 }

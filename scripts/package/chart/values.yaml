@@ -44,6 +44,9 @@ site:
   voters: 0
   # Lets this site start a new cluster if no address in `join` responds. At one site, for the first install only.
   founder: false
+  # A new cluster grants no lease until it has all `voters`, so a second founder's cluster runs no action.
+  # Images older than this chart may ignore it, and log a warning.
+  waitForVoters: false
   # A Service for each pod, named as the pod. Omit it where pods are routable.
   podServices:
     # LoadBalancer, or ClusterIP where Services are routable.
@@ -52,6 +55,8 @@ site:
     annotations: {}
     className: ""
     sourceRanges: []
+    # For LoadBalancer. `Local` keeps the source addresses, which `networkPeers` must match. Default: Cluster.
+    externalTrafficPolicy: ""
   # With networkPolicy.enabled: the addresses from which all sites connect, as in a NetworkPolicy's `from`.
   networkPeers: []
 
@@ -190,6 +195,7 @@ restore:
   # Further flags of `tenure restore`, like --hold=5m.
   args: []
   # With `site`: confirms that the nodes of all other sites are stopped, and their volumes deleted.
+  # An address that stays silent for 30 s then counts as stopped. A ready voter still prevents the restore.
   otherSitesStopped: false
 
 monitoring:

@@ -131,8 +131,16 @@ impl Api {
 
     /// The number of pods that a StatefulSet asks for. 0 if it does not exist.
     pub(super) async fn replicas(&self, set: &str) -> anyhow::Result<u64> {
+        self.count(set, "/spec/replicas").await
+    }
+
+    pub(super) async fn ready_replicas(&self, set: &str) -> anyhow::Result<u64> {
+        self.count(set, "/status/readyReplicas").await
+    }
+
+    async fn count(&self, set: &str, field: &str) -> anyhow::Result<u64> {
         let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{set}", self.namespace);
-        Ok(self.json(&path).await?.pointer("/spec/replicas").and_then(Value::as_u64).unwrap_or(0))
+        Ok(self.json(&path).await?.pointer(field).and_then(Value::as_u64).unwrap_or(0))
     }
 
     /// The claims `data-SET-N`. They are found by name, because a move may have dropped their labels.

@@ -11,11 +11,12 @@ use std::process::ExitCode;
 use anyhow::{Context as _, ensure};
 
 use super::api::Api;
+use super::parse;
 use super::state::{BACKUPS, FOUNDER_VARIABLE, State, UNDECIDED};
-use crate::cli::backup::Series;
+use crate::cli::backup::{self, Series};
 use crate::cli::restore;
 use crate::common::access::Access;
-use crate::common::backups::Directory;
+use crate::common::backups::{Directory, Origin};
 use crate::common::http;
 use crate::common::input::{List, list};
 use crate::common::output::{Format, say};
@@ -42,6 +43,9 @@ pub(super) struct Save {
     bucket: Option<PathBuf>,
     #[arg(long, env = "TENURE_ENDPOINTS", required = true, value_parser = list(http::address))]
     endpoints: Vec<List<String>>,
+    /// Save this node's copy of the data, which needs no majority, and keep all older backups
+    #[arg(long, env = "SURVIVOR", value_parser = http::address)]
+    survivor: Option<String>,
     #[command(flatten)]
     access: Access,
 }
@@ -61,11 +65,34 @@ impl Save {
         }
         let (endpoints, keys) = self.access.cluster(&self.endpoints, "")?;
         let series = Series { dir: &self.dir, keep: self.keep, is_shared: self.bucket.is_some() };
-        let saved = Box::pin(series.add(&endpoints, &keys, format)).await?;
+        let saved = match &self.survivor {
+            Some(survivor) => Box::pin(self.save_stale(survivor, format)).await?,
+            None => Box::pin(series.add(&endpoints, &keys, format)).await?,
+        };
         if let (Ok(name), Some(bucket)) = (&saved, &self.bucket) {
             pass_on(bucket, name)?;
         }
         Ok(saved.err().unwrap_or(ExitCode::SUCCESS))
+    }
+
+    /// Returns the name of the new backup, or the exit code if the node gave none.
+    async fn save_stale(
+        &self,
+        survivor: &str,
+        format: Format,
+    ) -> anyhow::Result<Result<String, ExitCode>> {
+        let name = Directory::new_name();
+        let file = self.dir.join(&name);
+        let words = ["save", &file.display().to_string(), "--stale", "--endpoints", survivor]
+            .map(str::to_owned);
+        let code = parse::<backup::Args>(words)?.run(format).await?;
+        if code != ExitCode::SUCCESS {
+            return Ok(Err(code));
+        }
+        let name = Directory::shared_name(&name, &Origin::read(&file)?);
+        fs::rename(&file, self.dir.join(&name)).context("the backup is saved, but not renamed")?;
+        say(format_args!("saved {name}"));
+        Ok(Ok(name))
     }
 
     /// Tells the first pod whether an earlier cluster has left backups.
@@ -96,6 +123,9 @@ pub(super) struct Restore {
     /// Only name the backup to download
     #[arg(long, requires = "bucket")]
     choose: bool,
+    /// Take a voter that stays silent for a load balancer without a pod
+    #[arg(long, env = "OTHER_SITES_STOPPED")]
+    other_sites_stopped: bool,
     /// The flags of `tenure restore`
     #[arg(last = true)]
     flags: Vec<String>,
@@ -103,7 +133,7 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
-        let Self { dir, name, bucket, choose, flags } = self;
+        let Self { dir, name, bucket, choose, other_sites_stopped, flags } = self;
         let mut backups = Directory::read(&dir)?;
         let listing = bucket.as_ref().map(|bucket| bucket.join(LISTING));
         if let Some(listing) = &listing {
@@ -117,7 +147,9 @@ impl Restore {
             return pass_on(bucket, name).map(|()| ExitCode::SUCCESS);
         }
         say(format_args!("restoring {}", file.display()));
-        let restore: restore::Args = parse([file.display().to_string()].into_iter().chain(flags))?;
+        let mut restore: restore::Args =
+            parse([file.display().to_string()].into_iter().chain(flags))?;
+        restore.silence_is_stopped = other_sites_stopped;
         Box::pin(restore.run(format)).await
     }
 }
@@ -132,10 +164,4 @@ fn pass_on(bucket: &Path, name: &str) -> anyhow::Result<()> {
     let file = bucket.join(NAME);
     fs::write(&file, format!("{name}\n"))
         .with_context(|| format!("cannot write {}", file.display()))
-}
-
-/// The arguments of another command, from these words and the environment.
-fn parse<T: clap::Args>(words: impl IntoIterator<Item = String>) -> Result<T, clap::Error> {
-    let command = T::augment_args(clap::Command::new("tenure")).no_binary_name(true);
-    T::from_arg_matches(&command.try_get_matches_from(words)?)
 }

@@ -3,6 +3,7 @@
 use anyhow::{Context as _, ensure};
 
 use super::api::{Api, Kind, Object};
+use super::state::has_never_joined;
 use crate::common::output::say;
 use crate::init::{CA, CA_DAYS, CA_KEY};
 use crate::pki::{Authority, Certificate, DAY};
@@ -62,7 +63,10 @@ impl Certificates {
                 "tls.trustedCAs must include the {CA} of Secret {tls_secret}"
             )));
         }
-        if !self.changes_ca(name, &tls) || api.replicas(name).await? == 0 {
+        if !self.changes_ca(name, &tls)
+            || api.replicas(name).await? == 0
+            || has_never_joined(api, name).await?
+        {
             return Ok(None);
         }
         let ca = api.read(Kind::Secret, &self.ca(name)).await?;
@@ -92,7 +96,11 @@ impl Certificates {
             return Ok(());
         }
         let mut tls = api.read(Kind::Secret, &format!("{name}-tls")).await?;
-        if tls.exists() && !self.changes_ca(name, &tls) {
+        let mut ca = api.read(Kind::Secret, &self.ca(name)).await?;
+        // Members keep their CA when its Secret is overwritten, because their peers trust no other.
+        let is_corrected = matches!((tls.get(CA), ca.get(CA)), (Ok(old), Ok(new)) if !includes(&old, &new))
+            && has_never_joined(api, name).await?;
+        if tls.exists() && !self.changes_ca(name, &tls) && !is_corrected {
             let old = Certificate::first(tls.get(CERTIFICATE)?.as_bytes())
                 .with_context(|| format!("Secret {}", tls.name()))?;
             let names = old.valid_for();
@@ -101,7 +109,6 @@ impl Certificates {
                 return Ok(());
             }
         }
-        let mut ca = api.read(Kind::Secret, &self.ca(name)).await?;
         if !ca.exists() {
             ensure!(
                 !tls.exists(),

@@ -19,6 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 use super::api::Api;
+use super::node_id;
 use super::site::{self, Sign};
 use super::state::{FIRST_ADMIN, FOUNDER_VARIABLE, State, UNDECIDED};
 use crate::common::access::Access;
@@ -52,6 +53,8 @@ pub(super) struct Args {
     join: String,
     #[arg(long, env = "TENURE_TLS_CA")]
     tls_ca: PathBuf,
+    #[arg(long, env = "TENURE_CLUSTER_ID")]
+    cluster_id: Option<String>,
 }
 
 impl Args {
@@ -98,28 +101,32 @@ impl Args {
         }
         say("tenure: this volume is empty: waiting to join the cluster. If all volumes are lost, \
              restore a backup");
+        // The node meets the same error, and reports it.
+        drop(Box::pin(node_id::reserve()).await);
         Ok(false)
     }
 
     /// Returns the founder, or nothing if the cluster is running.
     async fn await_decision(&self, server: &mut Command) -> anyhow::Result<String> {
-        let keys = Access::with_ca(&self.tls_ca).keys(&[])?;
-        let tls = keys.tls.clone().context("cannot set up TLS with the CA")?;
-        let peers = http::Client::new(keys);
         let mut join = list(&self.join);
         let service = join.next().context("--join is empty")?;
         let service = format!("{}:{}", split(service).0, split(&self.http).1);
         let sites: Vec<&str> = join.filter(|address| *address != self.rpc).collect();
         let mut said = String::new();
         loop {
+            // The CA may be corrected meanwhile.
+            let keys = Access::with_ca(&self.tls_ca).keys(&[])?;
+            let tls = keys.tls.clone().context("cannot set up TLS with the CA")?;
+            let peers = http::Client::new(keys);
             let probe = peers.request(&service, Method::GET, "/livez", None, PROBE).await;
-            let sign = site::probe(&tls, &sites).await;
+            let sign = site::probe(&tls, self.cluster_id.as_deref(), &sites).await;
             if sign == Sign::Running || probe.is_ok_and(|response| response.status == 200) {
                 self.rule_out_bootstrap("earlier cluster: a peer is running").await;
                 return Ok(String::new());
             }
             let obstacle = match self.take_part(sign == Sign::Silent).await {
                 Ok(state) if state.is_undecided() => match sign {
+                    Sign::OtherCluster(why) => format!("all sites need the same clusterId: {why}"),
                     Sign::Untrusted(why) => format!("all sites need the same CA: {why}"),
                     _ if !sites.is_empty() && state.forbids_bootstrap() => format!(
                         "waiting to join {}. A new cluster needs site.founder=true at one site",

@@ -4,12 +4,14 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tenure_api::handshake::{Hello, OTHER_CLUSTER, Role};
 use tenure_client::ClientTls;
-use tenure_transport::Dialler as _;
+use tenure_transport::{Connection, DialError, Dialler as _};
 use tokio::time::timeout;
 
 use super::api::{Api, Kind};
 use super::certificates::{CERTIFICATE, Certificates};
+use super::state::has_never_joined;
 use crate::pki::Certificate;
 
 /// Time limit for DNS, TCP and TLS across regions.
@@ -20,16 +22,26 @@ const PROBE: Duration = Duration::from_secs(5);
 pub(super) enum Sign {
     /// A node of this cluster's CA responds.
     Running,
+    /// A node of this cluster's CA has another cluster ID.
+    OtherCluster(String),
     /// Something responds at this address that may be the cluster, with another CA.
     Untrusted(String),
     Silent,
 }
 
 /// The strongest sign at any of these addresses.
-pub(super) async fn probe(tls: &ClientTls, addresses: &[&str]) -> Sign {
+pub(super) async fn probe(tls: &ClientTls, cluster_id: Option<&str>, addresses: &[&str]) -> Sign {
     let signs = addresses.iter().map(|&address| async move {
         match timeout(PROBE, tls.dial(address)).await {
-            Ok(Ok(_)) => Sign::Running,
+            Ok(Ok(socket)) => {
+                let hello = Hello::new(cluster_id.map(str::to_owned), Role::Client);
+                match Connection::over(socket, address, hello, PROBE).await {
+                    Err(DialError::Refused { reason, .. }) if reason.starts_with(OTHER_CLUSTER) => {
+                        Sign::OtherCluster(format!("{address} refuses: {reason}"))
+                    }
+                    Ok(_) | Err(_) => Sign::Running,
+                }
+            }
             Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
                 Sign::Untrusted(format!("{address}: {error}"))
             }
@@ -58,8 +70,12 @@ pub(super) async fn refusal(
         && let Ok(pem) = api.read(Kind::Secret, tls_secret).await?.get(CERTIFICATE)
         && let Some(current) = Certificate::first(pem.as_bytes())?.peer_of()
         && current != cluster_id
+        && !has_never_joined(api, name).await?
     {
-        return Ok(Some(format!("clusterId cannot change: set it to {current}")));
+        return Ok(Some(format!(
+            "clusterId cannot change: set it to {current}. If this site has never joined a cluster, \
+             run `helm uninstall`, and install it again"
+        )));
     }
     Ok(None)
 }

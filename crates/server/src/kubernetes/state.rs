@@ -25,6 +25,14 @@ const WITNESSES: &str = "witnesses";
 const EMPTY: &str = "empty";
 const IN_USE: &str = "in use";
 
+/// Whether the release's pods have only ever waited for a cluster. Its CA and cluster ID may then change.
+pub(super) async fn has_never_joined(api: &Api, name: &str) -> anyhow::Result<bool> {
+    let state = State::read(api, &format!("{name}-state")).await?;
+    let is_waiting = state.is_undecided() && state.seen_by(&format!("{name}-0")) == EMPTY;
+    // A pod joins even if it fails to record that.
+    Ok(is_waiting && api.ready_replicas(name).await? == 0)
+}
+
 pub(super) struct State(pub(super) Object);
 
 impl State {

@@ -24,6 +24,11 @@
   "tls_key" "/etc/tenure/tls.key"
   "tls_ca" "/etc/tenure/ca.crt"
 }}
+{{- if (.Values.site).voters }}
+{{- /* The founder ignores `join`, so only this lets it find a second founder's cluster. */}}
+{{- $_ := set $settings "expected_peers" (include "tenure.siteJoin" .) }}
+{{- if .Values.site.waitForVoters }}{{ $_ := set $settings "wait_for_voters" true }}{{ end }}
+{{- end }}
 {{- range $key, $value := .Values.settings }}
 {{- $key = $key | replace "-" "_" | lower }}
 {{- if or (hasKey $settings $key) (has $key (list "bootstrap" "first_admin")) }}

@@ -40,6 +40,11 @@ containers:
       {{- range .Values.restore.args }}
       - {{ quote . }}
       {{- end }}
+    {{- if .Values.restore.otherSitesStopped }}
+    # A variable, because an older image would refuse a flag.
+    env:
+      - { name: OTHER_SITES_STOPPED, value: "true" }
+    {{- end }}
     volumeMounts:
       - { name: data, mountPath: /var/lib/tenure }
       - { name: backup, mountPath: /backup, readOnly: true }
