@@ -4,6 +4,8 @@ import java.time.Duration;
 import java.util.Set;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
@@ -20,6 +22,8 @@ import tenure.internal.spring.ObservedCalls;
  * exception of a retry, and then discards the whole batch.
  */
 final class BatchRetries implements Runnable {
+  private static final Log LOG = LogFactory.getLog(BatchRetries.class);
+
   private final Runnable listener;
   private final ConsumerRecords<?, ?> records;
   private final Consumer<?, ?> consumer;
@@ -29,6 +33,9 @@ final class BatchRetries implements Runnable {
 
   /** A failure that the handler has not seen, because a normal return ends its retries. */
   private RuntimeException withheld;
+
+  /** Whether the latest run failed with a mismatch whose record is unknown. */
+  private boolean lacksCulprit;
 
   /** With {@code namesRecords}, the handler understands {@link BatchListenerFailedException}. */
   BatchRetries(
@@ -78,7 +85,26 @@ final class BatchRetries implements Runnable {
     return unnamedMismatch(thrown) == null ? thrown : invoke();
   }
 
+  /** Call it after the handler has given up, because any retry may still identify the record. */
+  void logUnidentifiedMismatch() {
+    if (lacksCulprit && records.count() > 1) {
+      LOG.error(
+          "a fingerprint mismatch has failed the whole batch "
+              + records.partitions().stream().map(this::offsets).toList()
+              + ", including records that may never have run. The error handler's recoverer got all"
+              + " of them, and by default skips them. To fail only one record, catch its exception"
+              + " in the listener, and throw BatchListenerFailedException with that record");
+    }
+  }
+
+  private String offsets(TopicPartition partition) {
+    var polled =
+        records.records(partition).stream().mapToLong(ConsumerRecord::offset).summaryStatistics();
+    return partition + "@" + polled.getMin() + ".." + polled.getMax();
+  }
+
   private RuntimeException invoke() {
+    lacksCulprit = false;
     ObservedCalls calls = ObservedCalls.start();
     try (calls) {
       listener.run();
@@ -86,6 +112,7 @@ final class BatchRetries implements Runnable {
     } catch (RuntimeException thrown) {
       Throwable mismatch = unnamedMismatch(thrown);
       ConsumerRecord<?, ?> record = mismatch == null ? null : culprit(calls, mismatch);
+      lacksCulprit = mismatch != null && record == null;
       return record == null ? thrown : new Named(thrown, mismatch, record);
     }
   }

@@ -96,6 +96,7 @@ record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery
       remaining = handler.apply(failure, retries);
       failure = retries.takeWithheld();
     }
+    retries.logUnidentifiedMismatch();
     return remaining;
   }
 

@@ -17,10 +17,13 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.test.context.SpringBootTest;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.kafka.core.DefaultKafkaConsumerFactory;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
@@ -238,6 +241,29 @@ final class BatchTest {
         });
     until(() -> recovered.size() == ALL.size());
     assertThat(packed).containsExactly("5", "4", "3");
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"parsed", "parsed, in a retry", "record, in a retry"})
+  @ExtendWith(OutputCaptureExtension.class)
+  void aMismatchThatFailsTheWholeBatchIsLoggedOnce(String shape, CapturedOutput output) {
+    packer.pack(name("1").key(), "another order", () -> {});
+    boolean isParsed = shape.startsWith("parsed");
+    listen(
+        records -> {
+          if (shape.endsWith("retry") && deliveries.get() == 1) {
+            throw new IllegalStateException("the application's own");
+          }
+          for (var record : records) {
+            String order = isParsed ? "order " + record.value() : record.value();
+            packer.pack(topic + record.value(), order, () -> packed.add(record.value()));
+          }
+        });
+    until(() -> committed() == ALL.size());
+    assertThat(recovered).isEqualTo(isParsed ? ALL : List.of("1"));
+    assertThat(output.getAll().lines().filter(line -> line.contains(topic + "-0@0..5")))
+        .hasSize(isParsed ? 1 : 0)
+        .allMatch(line -> line.contains("ERROR") && line.contains("BatchListenerFailedException"));
   }
 
   private void ship(ConsumerRecord<String, String> record) {
