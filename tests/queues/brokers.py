@@ -5,7 +5,10 @@ import json
 import os
 import subprocess
 from contextlib import closing
+from datetime import UTC, datetime
+from decimal import Decimal
 from pathlib import Path
+from uuid import uuid4
 
 import boto3
 import celery
@@ -56,6 +59,10 @@ class RabbitMQ:
             for order in orders:
                 channel.basic_publish("", self.name, json.dumps(order))
 
+    def cancel_consumers(self):
+        with self._connect() as connection:
+            connection.channel().queue_delete(self.name)
+
     def dead(self):
         # Without an acknowledgement, they stay in their queue.
         with self._connect() as connection:
@@ -71,9 +78,10 @@ class Celery:
         self.name = name
 
     def send(self, orders, as_chain=False):
+        typed = {"at": datetime.now(UTC), "price": Decimal("1.10"), "trace": uuid4()}
         with celery.Celery(broker=AMQP, set_as_current=False) as app:
             tasks = [
-                app.signature("tasks.pack_order", [order], immutable=True, queue=self.name)
+                app.signature("tasks.pack_order", [order | typed], immutable=True, queue=self.name)
                 for order in orders
             ]
             for task in [celery.chain(*tasks, app=app)] if as_chain else tasks:
@@ -123,6 +131,10 @@ class Kafka:
             producer.produce(self.name, json.dumps(order), partition=partition)
         assert producer.flush(PATIENCE) == 0
 
+    def delete_dead_letter_topic(self):
+        admin = AdminClient(self.SETTINGS)
+        admin.delete_topics([f"{self.name}-dead"])[f"{self.name}-dead"].result()
+
     def dead(self):
         settings = self.SETTINGS | {"group.id": "harness", "enable.auto.commit": False}
         with closing(confluent_kafka.Consumer(settings)) as consumer:
@@ -160,6 +172,13 @@ class JetStream:
 
         self._run(publish)
 
+    def create_default_consumer(self):
+        async def create(streams):
+            await streams.delete_consumer(self.name, self.name)
+            await streams.pull_subscribe(self.name, self.name)
+
+        self._run(create)
+
     def dead(self):
         async def read(streams):
             found = []
@@ -173,12 +192,15 @@ class JetStream:
 
 
 class SQS:
-    def __init__(self, name):
+    def __init__(self, name, visibility_timeout=60):
         os.environ.update(AWS)
         sqs = boto3.Session().resource("sqs")
         self._dead = sqs.create_queue(QueueName=f"{name}-dead")
         policy = {"deadLetterTargetArn": self._dead.attributes["QueueArn"], "maxReceiveCount": 3}
-        attributes = {"RedrivePolicy": json.dumps(policy)}
+        attributes = {
+            "RedrivePolicy": json.dumps(policy),
+            "VisibilityTimeout": str(visibility_timeout),
+        }
         self._queue = sqs.create_queue(QueueName=name, Attributes=attributes)
 
     def send(self, orders):

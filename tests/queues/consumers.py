@@ -23,6 +23,14 @@ ADDRESSES = {
     "localhost:9092": brokers.KAFKA,
     "nats://localhost:4222": brokers.NATS,
 }
+FINGERPRINTS = {
+    "wait=5": "fingerprint=orders.fingerprint(order)",
+    "ttl=7 * DAY": "fingerprint=lambda it: orders.fingerprint(json.loads(it.value()))",
+    "(order, lease), { waitMs: 5000": "fingerprint: await orders.fingerprint(order)",
+    "(job.data, lease), { waitMs: 5000": "fingerprint: await orders.fingerprint(job.data)",
+    "WithWait(5*time.Second)": "order.Fingerprint()",
+}
+"""The last option of each recipe's call, and the fingerprint that a reader would add."""
 
 
 def recipe(file):
@@ -39,6 +47,11 @@ def replace(text, replacements):
 
 def with_addresses(text):
     return replace(text, {old: new for old, new in ADDRESSES.items() if old in text})
+
+
+def with_fingerprint(text):
+    [last] = [option for option in FINGERPRINTS if option in text]
+    return text.replace(last, f"{last}, {FINGERPRINTS[last]}")
 
 
 @dataclass
@@ -59,6 +72,7 @@ class Script:
     def prepare(self, lane):
         """Writes the program into the lane's folder, and returns its command."""
         text = with_addresses(replace(self.source(lane), self.hurry if lane.is_hurried else {}))
+        text = replace(with_fingerprint(text) if lane.has_fingerprint else text, lane.stage.edits)
         text = re.sub(r'"(orders|packers)(-dead)?"', rf'"{lane.name}\2"', text) + self.hooks
         if self.file.endswith(".py"):
             shutil.copy(HERE / "python/orders.py", lane.folder)
@@ -92,7 +106,7 @@ class BatchExample(Script):
             {
                 "from __future__ import annotations": "",
                 'print("packing", order_of(message))': "orders.pack(json.loads(message.value()))",
-                "portable_fingerprint(json.loads(": "portable_fingerprint(orders.parse(",
+                "str(json.loads(": "str(orders.parse(",
                 "sys.argv[1]": '"localhost:9092"',
             },
         )
@@ -102,19 +116,23 @@ class GoProgram:
     queue = brokers.Kafka
 
     def prepare(self, lane):
-        return [self._built(lane.folder.parents[1], lane.is_twin, lane.is_hurried)]
+        return [
+            self._built(lane.folder.parents[1], lane.is_twin, lane.is_hurried, lane.has_fingerprint)
+        ]
 
     @staticmethod
     @functools.cache
-    def _built(folder, is_twin, is_hurried):
-        source, program = HERE / "go/main.go", folder / f"franz-go-{is_twin}-{is_hurried}"
+    def _built(folder, is_twin, is_hurried, has_fingerprint):
+        source = HERE / "go/main.go"
+        program = folder / f"franz-go-{is_twin}-{is_hurried}-{has_fingerprint}"
         changes = {'"orders"': "queue", '"packers"': "queue", '"orders-dead"': 'queue + "-dead"'}
         if is_twin:
             changes["tenure.Consume("] = "withoutTenure("
         if is_hurried:
             changes["Marks())"] = f"Marks(), kgo.SessionTimeout({HURRIED_SECONDS}*time.Second))"
         changed, overlay = program.with_suffix(".go"), program.with_suffix(".json")
-        changed.write_text(with_addresses(replace(source.read_text(), changes)))
+        text = with_addresses(replace(source.read_text(), changes))
+        changed.write_text(with_fingerprint(text) if has_fingerprint else text)
         overlay.write_text(json.dumps({"Replace": {str(source): str(changed)}}))
         subprocess.run(
             ["go", "build", "-overlay", overlay, "-o", program], cwd=HERE / "go", check=True
@@ -125,8 +143,20 @@ class GoProgram:
 class SpringApplication:
     queue = brokers.RabbitMQ
 
+    def prepare(self, lane):
+        guarded = "FingerprintListener" if lane.has_fingerprint else "OrderListener"
+        return [HERE / "spring/run", "TwinListener" if lane.is_twin else guarded]
+
+
+class SpringBatch:
+    queue = brokers.Kafka
+
     def prepare(self, _lane):
-        return [HERE / "spring/run"]
+        return [
+            HERE / "spring/run",
+            "BatchListener",
+            f"--spring.kafka.bootstrap-servers={brokers.KAFKA}",
+        ]
 
 
 CELERY_HOOKS = """
@@ -151,6 +181,9 @@ CONSUMERS = {
     "kafkajs": Script(brokers.Kafka, "kafka.mjs", {"60_000": str(MILLISECONDS)}),
     "franz-go": GoProgram(),
     "nats": Script(brokers.JetStream, "jetstream.py", {"wait=60": f"wait={HURRIED_SECONDS}"}),
-    "sqs": Script(brokers.SQS, "sqs.py", {"Timeout=60": f"Timeout={HURRIED_SECONDS}"}),
+    "sqs": Script(brokers.SQS, "sqs.py"),
+    "spring-batch": SpringBatch(),
 }
-SELECTED = [name for name in os.environ.get("TENURE_CONSUMERS", "").split(",") if name] or CONSUMERS
+NAMED = [name for name in os.environ.get("TENURE_CONSUMERS", "").split(",") if name]
+# Spring's batch listener has its own scenario, which saves two JVMs in each of the others.
+SELECTED = [name for name in NAMED or CONSUMERS if name != "spring-batch"]

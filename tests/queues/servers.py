@@ -83,7 +83,7 @@ BROKERS = {
     redis: "bullmq",
     nats: "nats",
     sqs: "sqs",
-    kafka: "confluent batch kafkajs franz-go",
+    kafka: "confluent batch kafkajs franz-go spring-batch",
 }
 
 

@@ -16,6 +16,8 @@ from processes import Process, wait_for
 from tenure import RecordComplete
 
 SCOPE = "packing"
+ODD_FIELDS = {"user": 1234567890123456789, "note": "\ud800"}
+"""They are valid in a message, but have no portable fingerprint."""
 
 
 class Lane:
@@ -23,12 +25,14 @@ class Lane:
 
     def __init__(self, stage, consumer, is_twin):
         self.stage, self.is_twin, self.is_hurried = stage, is_twin, stage.is_hurried
+        self.has_fingerprint = stage.has_fingerprints and not is_twin
         self.name = f"{consumer}-{'twin-' * is_twin}{uuid.uuid4().hex[:8]}"
         self.folder = stage.folder / self.name
         self.folder.mkdir()
         self.oracle, self.workers, self.sent = Oracle(), [], {}
         kind = CONSUMERS[consumer].queue
         has_limit = stage.limits_waits and kind is brokers.RabbitMQ
+        has_limit |= stage.is_hurried and kind is brokers.SQS
         self.queue = kind(self.name, HURRIED_SECONDS) if has_limit else kind(self.name)
         self._command = CONSUMERS[consumer].prepare(self)
 
@@ -58,7 +62,8 @@ class Lane:
     def send(self, orders, amount=1, **options):
         for order in orders:
             self.sent[order] = self.sent.get(order, 0) + 1
-        self.queue.send([{"id": self.key(one), "amount": amount} for one in orders], **options)
+        fields = {"amount": amount, "sent_at": time.time(), **ODD_FIELDS}
+        self.queue.send([{"id": self.key(one), **fields} for one in orders], **options)
 
     def say(self, event, order, word):
         self.oracle.words[event, self.key(order)] = word
@@ -108,10 +113,19 @@ class Stage:
     def __init__(self, folder):
         self.folder, self.cluster, self.lanes = folder, Cluster(folder), []
 
-    def begin(self, *, hurried=False, limits_waits=False, consumers=SELECTED):
+    def begin(
+        self,
+        *,
+        hurried=False,
+        limits_waits=False,
+        fingerprints=False,
+        edits=None,
+        consumers=SELECTED,
+    ):
         """Returns when each lane has a worker that has processed a first order. ``hurried``
         shortens the timeouts after which a message is redelivered, and ``limits_waits`` also the
-        one after which RabbitMQ disconnects a consumer."""
+        one after which RabbitMQ disconnects a consumer. ``edits`` are replacements in a script."""
+        self.has_fingerprints, self.edits = fingerprints, edits or {}
         self.is_hurried, self.limits_waits = hurried, limits_waits
         self.cluster.start()
         for consumer in consumers:

@@ -1,6 +1,9 @@
 """The recipes that need a compiler are files here. The manual shows the same code."""
 
-from consumers import HERE, recipe
+import re
+import textwrap
+
+from consumers import HERE, ROOT, recipe
 
 
 def test_go():
@@ -10,3 +13,10 @@ def test_go():
 def test_spring():
     source = (HERE / "spring/src/main/java/queues/OrderListener.java").read_text()
     assert source.endswith(recipe("OrderListener.java"))
+
+
+def test_spring_batch():
+    page = (ROOT / "docs/use/spring.md").read_text()
+    loop = re.search(r"(?s)### Consume batches.*?```java\n(.*?)```", page)[1]
+    source = (HERE / "spring/src/main/java/queues/BatchListener.java").read_text()
+    assert textwrap.indent(loop, "    ") in source

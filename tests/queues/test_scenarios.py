@@ -31,7 +31,7 @@ def restart_nodes(stage):
 @pytest.mark.skipif(not IS_SHORT, reason="the other scenarios include it")
 def test_a_sample(stage):
     """Several faults, with one start of the workers."""
-    stage.begin()
+    stage.begin(fingerprints=True)
     stage.hold("held", 12)
     stage.each(lambda lane: lane.say("written", "large", "large"))
     stage.each(lambda lane: lane.send(["held", "a", "a", "large"]))
@@ -215,7 +215,7 @@ def test_a_value_cannot_be_stored(stage):
 @slow
 def test_another_payload_does_not_block_the_orders_behind_it(stage):
     behind = [f"b{number}" for number in range(600)]
-    stage.begin()
+    stage.begin(fingerprints=True)
     stage.each(lambda lane: [lane.say("began", order, "skip") for order in behind])
     stage.each(lambda lane: lane.send("a"))
     stage.until(lambda lane: lane.is_done("a"))
@@ -224,3 +224,83 @@ def test_another_payload_does_not_block_the_orders_behind_it(stage):
         stage.each(lambda lane, some=behind[first : first + 200]: lane.send(some))
         stage.until(lambda lane, last=behind[first + 199]: lane.is_done(last))
     stage.judge(["a", *behind], mismatched="a", unwritten=behind)
+
+
+@slow
+def test_without_a_fingerprint_a_reused_id_is_a_duplicate(stage):
+    stage.begin()
+    for lane in stage.guarded:
+        stage.cluster.client.consume(SCOPE, lane.key("old"), print, fingerprint="0" * 64)
+    stage.each(lambda lane: lane.send(["first", "old"], amount=2), stage.guarded)
+    stage.judge([])
+    assert all(len(lane.times("began", "first")) == 1 for lane in stage.guarded)
+
+
+@slow
+def test_a_spring_batch_fails_only_its_bad_records(stage):
+    stage.begin(consumers=["spring-batch"])
+    stage.each(lambda lane: lane.say("began", "e", "throw"))
+    stage.each(lambda lane: lane.run_until("began", "a"))
+    stage.each(lambda lane: lane.send("bacdef", amount=2))
+    stage.hold("c", 12)
+    stage.each(Lane.open_gates)
+    stage.judge("abcdf", dead="e", mismatched="a")
+
+
+def assert_fails(lane, message):
+    [worker] = lane.workers
+    lane.stage.until(lambda _: worker.has_exited(), [lane])
+    assert worker.popen.returncode != 0
+    assert message in worker.tail()
+
+
+@slow
+def test_pika_fails_if_the_broker_cancels_it(stage):
+    """From RabbitMQ 4.3, consumer_timeout does that, too."""
+    stage.begin(consumers=["pika"])
+    [lane] = stage.guarded
+    lane.queue.cancel_consumers()
+    assert_fails(lane, "cancelled")
+
+
+@slow
+def test_franz_go_fails_without_its_dead_letter_topic(stage):
+    stage.begin(consumers=["franz-go"])
+    [lane] = stage.guarded
+    lane.queue.delete_dead_letter_topic()
+    lane.say("began", "a", "throw")
+    lane.send("a")
+    assert_fails(lane, f"{lane.name}-dead")
+
+
+@slow
+def test_an_existing_nats_consumer_gets_the_delivery_limit(stage):
+    stage.begin(consumers=["nats"])
+    for lane in stage.lanes:
+        lane.kill_workers()
+        lane.queue.create_default_consumer()
+        lane.start_worker()
+        lane.say("began", "a", "throw")
+        lane.send("ab")
+    stage.judge("b", dead="a")
+
+
+@slow
+def test_sqs_keeps_the_visibility_timeout_of_its_queue(stage):
+    stage.begin(hurried=True, consumers=["sqs"])
+    [lane] = stage.guarded
+    stage.hold("a", 8)
+    lane.say("began", "a", "throw")
+    lane.send("a")
+    stage.until(lambda _: len(lane.times("delivered", "a")) > 1, [lane])
+    first, second, *_ = lane.times("delivered", "a")
+    assert second - first < 55
+
+
+@slow
+def test_celerys_soft_time_limit_counts_as_a_retry(stage):
+    limits = {"bind=True,": "bind=True, soft_time_limit=10, time_limit=60, max_retries=1,"}
+    stage.begin(consumers=["celery"], edits=limits)
+    stage.each(lambda lane: lane.run_until("began", "a"))
+    stage.judge([], dead="a")
+    assert all(len(lane.times("began", "a")) == 2 for lane in stage.lanes)

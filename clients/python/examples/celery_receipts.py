@@ -23,7 +23,8 @@ def deliver(order: str) -> None:
     # If a worker dies, the broker delivers its message again.
     acks_late=True,
     reject_on_worker_lost=True,
-    # A hard time limit kills the holder, too. By default, Celery then drops the message.
+    # A hard time limit kills the holder, too. Celery 5.4 then drops the message. With this
+    # setting, later versions requeue it without a limit, so set a lower soft_time_limit as well.
     acks_on_failure_or_timeout=False,
     # Only the effect's own errors count toward max_retries.
     autoretry_for=(Exception,),

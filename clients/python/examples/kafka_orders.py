@@ -14,15 +14,7 @@ from collections import Counter
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
-from tenure import (
-    Client,
-    Failed,
-    FingerprintMismatch,
-    InvalidArgument,
-    Ran,
-    TenureError,
-    portable_fingerprint,
-)
+from tenure import Client, Failed, FingerprintMismatch, InvalidArgument, Ran, TenureError
 
 DAY = 24 * 3600
 MAX_FAILURES = 3
@@ -38,10 +30,6 @@ def pack(message: Message) -> None:
 def order_of(message: Message) -> str:
     """The key is in the event. Its offset would differ when a producer sends it twice."""
     return str(json.loads(message.value() or b"")["id"])
-
-
-def fingerprint_of(message: Message) -> str:
-    return portable_fingerprint(json.loads(message.value() or b""))
 
 
 def is_hopeless(message: Message, outcome: object) -> bool:
@@ -78,9 +66,7 @@ def poll(consumer: Consumer, producer: Producer, client: Client) -> bool:
             partitions.setdefault(place, []).append(message)
     all_done = True
     for (topic, partition), messages in partitions.items():
-        outcomes = client.once_many(
-            "packing", messages, order_of, pack, fingerprint=fingerprint_of, ttl=7 * DAY
-        )
+        outcomes = client.once_many("packing", messages, order_of, pack, ttl=7 * DAY)
         done = outcomes.committable
         if done < len(messages) and is_hopeless(messages[done], outcomes[done]):
             dead_letter(producer, messages[done])

@@ -53,7 +53,11 @@ func handle(running context.Context, client *tenure.Client, kafka *kgo.Client, r
 		}
 	}
 	dead := &kgo.Record{Topic: "orders-dead", Key: record.Key, Value: record.Value}
-	return kafka.ProduceSync(running, dead).FirstErr() == nil
+	err := kafka.ProduceSync(running, dead).FirstErr()
+	if err != nil && running.Err() == nil {
+		log.Panicf("cannot write to %s: %v", dead.Topic, err)
+	}
+	return err == nil
 }
 
 func consume(client *tenure.Client, value []byte) error {
@@ -61,11 +65,7 @@ func consume(client *tenure.Client, value []byte) error {
 	if err != nil {
 		return err
 	}
-	fingerprint, err := tenure.PortableFingerprint(order)
-	if err != nil {
-		return err
-	}
 	action := func(ctx context.Context, lease *tenure.Lease) error { return pack(ctx, order, lease) }
-	_, err = tenure.Consume(context.Background(), client, "packing", order.ID, action, tenure.WithFingerprint(fingerprint), tenure.WithWait(5*time.Second))
+	_, err = tenure.Consume(context.Background(), client, "packing", order.ID, action, tenure.WithWait(5*time.Second))
 	return err
 }

@@ -82,3 +82,12 @@ func write(ctx context.Context, order Order, lease *tenure.Lease) error {
 	})
 	return err
 }
+
+// Fingerprint is the option that a scenario with a mismatch adds to the recipe.
+func (o Order) Fingerprint() tenure.Option {
+	fingerprint, err := tenure.PortableFingerprint(o.Amount)
+	if err != nil {
+		panic(err)
+	}
+	return tenure.WithFingerprint(fingerprint)
+}

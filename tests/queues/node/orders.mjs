@@ -3,6 +3,7 @@
 import { get } from "node:http";
 import { text } from "node:stream/consumers";
 import pg from "pg";
+import { portableFingerprint } from "tenure";
 
 const port = Number(process.env.TENURE_TEST_POSTGRESQL_PORT);
 const pool = new pg.Pool({ host: "127.0.0.1", port, user: "tenure", max: 1 });
@@ -19,6 +20,8 @@ export async function parse(body) {
   await tell("delivered", order);
   return order;
 }
+
+export const fingerprint = (order) => portableFingerprint(order.amount);
 
 export async function pack(order, lease) {
   const insert = async (db) => void (await db.query("INSERT INTO packed VALUES ($1)", [order.id]));

@@ -9,7 +9,7 @@ from http.client import HTTPConnection
 
 import psycopg
 
-from tenure import current_lease
+from tenure import current_lease, portable_fingerprint
 
 VALUES = {"ok": "packed", "large": "x" * 2**21, "opaque": object()}
 
@@ -33,6 +33,10 @@ def parse(body):
     order = json.loads(body)
     tell("delivered", order)
     return order
+
+
+def fingerprint(order):
+    return portable_fingerprint(order["amount"])
 
 
 def pack(order):

@@ -12,7 +12,7 @@
   </parent>
 
   <artifactId>tenure-spring-queues</artifactId>
-  <description>The manual's RabbitMQ listener, for the suite of real brokers.</description>
+  <description>The manual's RabbitMQ and Kafka listeners, for the suite of real brokers.</description>
 
   <dependencyManagement>
     <dependencies>
@@ -35,6 +35,10 @@
     <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-rabbitmq</artifactId>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-kafka</artifactId>
     </dependency>
     <dependency>
       <groupId>org.postgresql</groupId>

@@ -5,13 +5,12 @@ import org.springframework.boot.SpringApplication;
 import org.springframework.boot.SpringBootConfiguration;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 
-/** Runs the manual's listener or, with {@code TWIN=1}, its twin. */
+/** Runs the listener that the first argument names. */
 @SpringBootConfiguration(proxyBeanMethods = false)
 @EnableAutoConfiguration
 public class Packing {
-  public static void main(String[] arguments) throws IOException {
-    Class<?> listener =
-        "1".equals(System.getenv("TWIN")) ? TwinListener.class : OrderListener.class;
+  public static void main(String[] arguments) throws IOException, ClassNotFoundException {
+    Class<?> listener = Class.forName("queues." + arguments[0]);
     SpringApplication.run(new Class<?>[] {Packing.class, listener}, arguments);
     Orders.ask("ready", "-");
   }
