@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"time"
 
@@ -26,10 +25,6 @@ const (
 	delayMin, delayMax = time.Second, 5 * time.Second
 	recordPoll         = 20 * time.Millisecond
 )
-
-// denial matches the obstacle of an acquire that a rate limit or a gateway's authentication has
-// refused until its timeout.
-var denial = regexp.MustCompile(regexp.QuoteMeta(wire.RateLimited) + `|answered (401|403|429) without a code`)
 
 // Consumed is the result of [Consume]. The message is done, so acknowledge it.
 type Consumed struct {
@@ -271,7 +266,7 @@ func (s *consumption) record(ctx context.Context, lease *Lease) error {
 func (s *consumption) logWait(cause error) {
 	_, isRefused := as[*RefusedError](cause)
 	busy, isBusy := as[*InProgressError](cause)
-	needsPerson := isRefused || isBusy && busy.Expired || denial.MatchString(cause.Error())
+	needsPerson := isRefused || isBusy && busy.Expired || wire.DenialOf(cause) != wire.NotDenied
 	mayBeMisconfigured := s.client.waitLog.IsFirstFailure() && !s.client.cluster.HasResponded.Load()
 	if s.client.waitLog.IsDue(s.name.Scope, needsPerson, s.began, time.Now()) || mayBeMisconfigured {
 		s.client.log().Warn("tenure: a message is waiting", "scope", s.name.Scope, "error", cause)

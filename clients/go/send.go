@@ -63,9 +63,9 @@ func (c *Client) send(ctx context.Context, call *wire.Call) (_ wire.Reply, err e
 	case failure != nil && failure.Interrupted:
 		err, isUnknown = interruption(ctx), failure.Unsettled
 	case failure != nil && failure.Unsettled:
-		err, isUnknown = errors.New(failure.Obstacle), true
+		err, isUnknown = failure.Denial.Mark(errors.New(failure.Obstacle)), true
 	case failure != nil:
-		err = fmt.Errorf("%w; last error: %s", ErrUnavailable, failure.Obstacle)
+		err = failure.Denial.Mark(fmt.Errorf("%w; last error: %s", ErrUnavailable, failure.Obstacle))
 	case reply.Unsettled && isEndedAnyway(call.Op, reply.Answer):
 		return reply, nil
 	case reply.Code != "":

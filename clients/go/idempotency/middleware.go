@@ -19,7 +19,6 @@ import (
 	"log/slog"
 	"net/http"
 	"regexp"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -448,7 +447,7 @@ func (m *Middleware) answerWithout(w http.ResponseWriter, r *http.Request, id id
 		return problem("internal")
 	case errors.As(err, &refused) && refused.Code == "quota_exceeded":
 		return problem("store_unreachable").with(fmt.Sprintf(overLimit, "quota"))
-	case strings.Contains(err.Error(), wire.RateLimited):
+	case wire.DenialOf(err) == wire.RateLimited:
 		return problem("store_unreachable").with(fmt.Sprintf(overLimit, "rate limit"))
 	}
 	return problem("store_unreachable")

@@ -73,15 +73,13 @@ type Reply struct {
 	SentAt time.Duration
 }
 
-// RateLimited is in the obstacle of a call whose credential has exceeded its request rate.
-const RateLimited = "overloaded (rate_limit)"
-
 // A Failure ends a call that has no answer.
 type Failure struct {
 	// Unsettled means that a send may have committed, or still may.
 	Unsettled bool
 	// Obstacle is what kept the last send to each node from an answer.
 	Obstacle string
+	Denial   Denial
 	// Interrupted means that the context has ended.
 	Interrupted bool
 }
@@ -131,7 +129,7 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 		}
 		// A purge has neither an attempt nor a token that would make it safe to repeat.
 		if time.Until(d.deadline) <= pause || d.unsettled && call.Op == OpPurge {
-			return Reply{}, &Failure{Unsettled: d.unsettled, Obstacle: d.obstacle()}
+			return Reply{}, &Failure{Unsettled: d.unsettled, Obstacle: d.obstacle(), Denial: d.denial()}
 		}
 		if call.OnRetry != nil && d.isQueued(r) {
 			call.OnRetry("")
@@ -160,6 +158,7 @@ type delivery struct {
 	deadline   time.Time
 	pause      time.Duration
 	obstacles  map[Address]string
+	denials    map[Address]Denial
 	waitLeft   time.Duration // at the present send
 	waited     time.Duration // how long the present send may wait at its node
 	mustWait   bool          // the record was found held
@@ -324,7 +323,7 @@ func (d *delivery) judge(t *ticket, r result) (pause time.Duration, isLast bool)
 	if r.err != nil {
 		// The last send may have had no time. Then an earlier obstacle says more.
 		if d.obstacles[r.node] == "" || time.Now().Before(d.deadline) {
-			d.setObstacle(r.node, fmt.Sprintf("%v: %v", r.node, r.err))
+			d.setObstacle(r.node, fmt.Sprintf("%v: %v", r.node, r.err), NotDenied)
 		}
 		d.unsettled = d.unsettled || !r.unsent && !d.call.IsRead()
 		return d.retryElsewhere(r.node), false
@@ -426,14 +425,21 @@ func (d *delivery) note(r result) {
 	if r.answer.Cause != "" {
 		code += " (" + r.answer.Cause + ")"
 	}
-	d.setObstacle(r.node, fmt.Sprintf("%v answered %d %s", r.node, r.status, code))
+	d.setObstacle(r.node, fmt.Sprintf("%v answered %d %s", r.node, r.status, code), r.denial())
 }
 
-func (d *delivery) setObstacle(node Address, text string) {
+func (d *delivery) setObstacle(node Address, text string, denial Denial) {
 	if d.obstacles == nil {
-		d.obstacles = map[Address]string{}
+		d.obstacles, d.denials = map[Address]string{}, map[Address]Denial{}
 	}
-	d.obstacles[node] = text
+	d.obstacles[node], d.denials[node] = text, denial
+}
+
+func (d *delivery) denial() (greatest Denial) {
+	for _, denial := range d.denials {
+		greatest = max(greatest, denial)
+	}
+	return greatest
 }
 
 // obstacle names the cause for each node, so that a no_leader of one does not hide a wrong address or
