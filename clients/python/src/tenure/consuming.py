@@ -9,17 +9,17 @@ import logging
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import Any
 
 from tenure import clock
 from tenure._internal.call.client import Limits
-from tenure._internal.call.steps import Call, Pause, Send, Step
+from tenure._internal.call.steps import Call, Pause
 from tenure._internal.call.trace import UNWATCHED, Watch
 from tenure._internal.lease import blocks, joining
 from tenure._internal.lease.acquire import acquire_lease
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.ending import Cause, chain_of
 from tenure._internal.lease.hold import Holding
+from tenure._internal.lease.waiting import WaitingCall
 from tenure._internal.lease.withdrawal import Attempt
 from tenure._internal.receipts import protocol
 from tenure._internal.receipts.drivers import in_django_transaction
@@ -55,6 +55,8 @@ BACKOFF_MAX = 2.0
 """The maximum pause between two attempts, in seconds."""
 DELAY_MIN, DELAY_MAX = 1.0, 5.0
 """The range of :attr:`RetryLater.delay`, in seconds."""
+LOG_INTERVAL = 60.0
+"""The minimum time between two warnings about the waits in one scope, in seconds."""
 
 
 @dataclass(frozen=True)
@@ -71,7 +73,7 @@ class Consumed:
 DUPLICATE = Consumed(ran=False, recorded=True)
 
 
-class Consumption:
+class Consumption(WaitingCall):
     """One call of ``consume``. Each of its runs acquires the record, and then ends in
     :meth:`record` or :meth:`retries_after`."""
 
@@ -83,8 +85,6 @@ class Consumption:
         self._cause: TenureError | None = None
         """The latest obstacle."""
         self._holding: Holding | None = None
-        self._attempt: Attempt | None = None
-        self._step: Step | None = None
         self._watch: Watch = UNWATCHED
         self._refuse_misuse()
 
@@ -221,41 +221,24 @@ class Consumption:
         return limits._replace(wait=wait, timeout=min(limits.timeout, left - wait + GRACE))
 
     def _unless_closed(self, call: Call[Holding | Replay]) -> Call[Holding | Replay]:
-        """Closing the client ends the wait from any thread. Whoever removes this call from the
-        manager's waiters decides: the caller gets the lease, or the attempt is withdrawn."""
-        waiters = self._manager.waiters()
-        event: Any = None
         if self._manager.takes_locks():
-            waiters[self] = self._cancel
+            self._join_waiters()
         try:
-            # A response may be a grant, which must be given back.
-            while self in waiters or getattr(event, "status", None) == 200:
-                self._step = call.send(event)
-                if self not in waiters:
-                    break
-                event = yield self._step
-        except StopIteration as done:
-            answer: Holding | Replay = done.value
-            if waiters.pop(self, None) is not None or isinstance(answer, Replay):
+            answer = yield from self._until_cancelled(call)
+            if answer is not None and (self._leave_waiters() or isinstance(answer, Replay)):
                 return answer
         finally:
-            waiters.pop(self, None)
-            call.close()
+            self._leave_waiters()
         closed = Unavailable("the client was closed while this call waited")
         raise _retry_later(closed) from self._cause or closed
-
-    def _cancel(self) -> None:
-        # The process may end before the caller's thread runs again.
-        if self._attempt is not None:
-            self._attempt.withdraw()
-        if isinstance(step := self._step, (Send, Pause)):
-            step.end()
 
     def _log_wait(self, cause: TenureError) -> None:
         waits, scope = self._manager.wait_log, self._name[0]
         is_outage = isinstance(cause, (Unavailable, OutcomeUnknown)) and not cause._throttled
         is_urgent = not (is_outage or _is_held(cause))
-        is_due = waits.is_due(scope, self._began, clock.monotonic(), is_urgent=is_urgent)
+        is_due = waits.is_due(
+            scope, self._began, clock.monotonic(), LOG_INTERVAL, is_urgent=is_urgent
+        )
         may_be_misconfigured = waits.is_first_failure() and not self._cluster.route.has_responded
         if is_due or may_be_misconfigured:
             log.warning("a message in %s is waiting: %s", scope, cause)

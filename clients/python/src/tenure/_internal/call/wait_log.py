@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import itertools
 
-INTERVAL = 60.0
-"""The minimum time between two warnings about the waits in one scope, in seconds."""
-
 
 class WaitLog:
     """The scopes in which a client's calls have waited lately.
@@ -29,14 +26,17 @@ class WaitLog:
         """Notes that a call has got its lease, or has found a duplicate."""
         self._stalls.pop(scope, None)
 
-    def is_due(self, scope: str, began: float, now: float, *, is_urgent: bool) -> bool:
-        """Notes the wait of a call that started at ``began``, and returns whether to warn now."""
-        stalls = {name: it for name, it in self._stalls.copy().items() if now - it[1] < INTERVAL}
+    def is_due(
+        self, scope: str, began: float, now: float, interval: float, *, is_urgent: bool
+    ) -> bool:
+        """Notes the wait of a call that started at ``began``, and returns whether to warn now:
+        at most once per ``interval`` and scope."""
+        stalls = {name: it for name, it in self._stalls.copy().items() if now - it[1] < interval}
         since = stalls[scope][0] if scope in stalls else now
         self._stalls = {**stalls, scope: (since, now)}
-        if not is_urgent and now - min(since, began) < INTERVAL:
+        if not is_urgent and now - min(since, began) < interval:
             return False
-        recent = {name: at for name, at in self._logged_at.items() if now - at < INTERVAL}
+        recent = {name: at for name, at in self._logged_at.items() if now - at < interval}
         if scope in recent:
             return False
         self._logged_at = {**recent, scope: now}

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import logging
 import math
-from typing import Any
 
 from tenure import clock
 from tenure._internal.call import operations
 from tenure._internal.call.client import is_outage, root_of
 from tenure._internal.call.fifo import Turn
 from tenure._internal.call.lanes import lock_wait_room
-from tenure._internal.call.steps import Call, NoAnswer, Pause, Send, Step
+from tenure._internal.call.steps import Call, NoAnswer, Pause
 from tenure._internal.lease.acquire import acquire_lease, in_progress
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.deadline import hold_limit
 from tenure._internal.lease.ending import Cause
 from tenure._internal.lease.hold import Holding
+from tenure._internal.lease.waiting import WaitingCall
 from tenure._internal.lease.withdrawal import Attempt
 from tenure._internal.value.defaults import PAUSE_MAX, PAUSE_MIN, REQUEST_WAIT_MAX
 from tenure.answers import Holder, InProgress, Replay, SlotAcquired, TookOver
@@ -106,12 +106,10 @@ class Locking:
         self.waits_through_outage = wait_through_outage
 
 
-class LockCall:
-    """One wait for a lock, and its block.
+class LockCall(WaitingCall):
+    """One wait for a lock, and its block."""
 
-    Closing the client cancels the wait from any thread. Whoever removes the call from the manager's
-    waiters decides: the caller gets the lock, or the attempt is withdrawn.
-    """
+    _attempt: Attempt
 
     def __init__(self, locking: Locking) -> None:
         self._locking, self._manager = locking, locking.manager
@@ -123,7 +121,6 @@ class LockCall:
         self._attempt = Attempt(self._manager, self._command, limits)
         # One crowded lock leaves sockets for the others.
         self._turn = Turn((id(cluster), scope, key), min(QUEUED_MAX, lock_wait_room()))
-        self._step: Step | None = None
         self._is_refused = False
         self._warn_at: float | None = None
         """When a silent cluster gets a warning. None while it responds."""
@@ -153,7 +150,7 @@ class LockCall:
     def close(self) -> None:
         """Leaves to the manager what an interrupt has left undone. It is safe to call again."""
         self._turn.leave()
-        self._manager.waiters().pop(self, None)
+        self._leave_waiters()
         if self.holding is not None:
             self.holding.leave(Cause.CUT_OFF if self.holding.beats else Cause.NOT_BEGUN)
         elif not self._is_refused:
@@ -206,28 +203,16 @@ class LockCall:
         )
 
     def _cancellable(self, call: Call[Holding]) -> Call[Holding]:
-        waiters, event = self._manager.waiters(), None
-        waiters[self] = self._cancel
-        try:
-            self._manager.check_takes_locks()
-            while True:
-                self._step = call.send(event)
-                if self not in waiters:
-                    break
-                event = yield self._step
-                if self not in waiters and not _is_response(self._step):
-                    break
-                self._warn_of_silence(event)
-        except StopIteration as done:
-            holding: Holding = done.value
+        self._join_waiters()
+        self._manager.check_takes_locks()
+        if (holding := (yield from self._until_cancelled(call))) is not None:
             self.holding = self._manager.locks()[self] = holding
-            if waiters.pop(self, None) is not None:
+            if self._leave_waiters():
                 return holding
-        finally:
-            call.close()
         raise Unavailable("the client was closed while this call waited for a lock")
 
-    def _warn_of_silence(self, event: object) -> None:
+    def _observe(self, event: object) -> None:
+        """Warns if the cluster stays silent."""
         status = getattr(event, "status", None)
         if status in (200, 409):
             self._warn_at = None
@@ -238,17 +223,6 @@ class LockCall:
                 self._warn_at, why = math.inf, getattr(event, "why", f"status {status}")
                 what = "still waiting for a lock in %s, but the cluster is unavailable: %s"
                 log.warning(what, self._locking.scope, why)
-
-    def _cancel(self) -> None:
-        # The process may end before the caller's thread runs again.
-        self._attempt.withdraw()
-        if isinstance(step := self._step, (Send, Pause)):
-            step.end()
-
-
-def _is_response(step: Any) -> bool:
-    """A response may be a grant, which must be given back."""
-    return isinstance(step, Send) and getattr(step.event, "status", None) == 200
 
 
 def raise_if_lost(holding: Holding) -> None:
