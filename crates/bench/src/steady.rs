@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::load::{Client, Load, Running, Workload, held, replayed};
 use crate::orders;
@@ -32,22 +32,30 @@ pub struct Steady {
     pub ttl: Duration,
     /// The percentage of acquires that are duplicates.
     pub duplicates: u32,
+    /// How long a client holds each lease. It sends no heartbeat meanwhile.
+    pub action: Duration,
 }
 
 impl Steady {
     /// The name of the workload, as in options and results.
     pub const NAME: &str = "steady";
 
-    /// A ttl of 30 s, and a tenth duplicates.
+    /// A ttl of 30 s, a tenth duplicates, and actions that take no time.
     #[must_use]
     pub fn new(filled: u64) -> Self {
-        Self { filled, ttl: Duration::from_secs(30), duplicates: 10 }
+        Self { filled, ttl: Duration::from_secs(30), duplicates: 10, action: Duration::ZERO }
     }
 
     /// How long the load must run until records expire at its full rate.
     #[must_use]
     pub fn warm_up(self) -> Duration {
-        if self.duplicates < 100 { self.ttl.saturating_add(PURGE_INTERVAL) } else { Duration::ZERO }
+        // The last client starts after one action, and stores its first result after two.
+        let until_expiry = self.ttl.saturating_add(self.action.saturating_mul(2));
+        if self.duplicates < 100 {
+            until_expiry.saturating_add(PURGE_INTERVAL)
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Fills an empty store of any kind. For Tenure, [`fill_orders`](crate::fill_orders) is faster.
@@ -127,6 +135,8 @@ impl Records {
 
 async fn run<S: Expiring>(mut client: Client<S>, records: Arc<Records>) -> anyhow::Result<()> {
     let store = Arc::clone(&client.connection);
+    // Otherwise all actions would end together, and the load would come in waves.
+    act(records.steady.action.mul_f64(rand::random())).await;
     while client.goes_on() {
         if let Some((number, since)) = records.duplicate() {
             let replay = async {
@@ -142,6 +152,7 @@ async fn run<S: Expiring>(mut client: Client<S>, records: Arc<Records>) -> anyho
         let key = orders::key(number);
         let acquire = async { held(store.acquire(&key).await?) };
         let Some(held) = client.measure(1, acquire).await? else { continue };
+        act(records.steady.action).await;
         let (result, ttl) = (orders::result(), records.steady.ttl);
         let complete = async {
             let since = Instant::now();
@@ -157,11 +168,16 @@ async fn run<S: Expiring>(mut client: Client<S>, records: Arc<Records>) -> anyho
     Ok(())
 }
 
+async fn act(duration: Duration) {
+    // Even a sleep of zero waits for the timer's next millisecond.
+    if !duration.is_zero() {
+        sleep(duration).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
-
-    use tokio::time::sleep;
 
     use super::*;
     use crate::system::System;
@@ -223,6 +239,19 @@ mod tests {
         for left in [Duration::ZERO..ttl / 2, ttl / 2..ttl, ttl..Duration::MAX] {
             assert!(replays.iter().filter(|it| left.contains(*it)).count() > 250, "{left:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn actions_limit_the_rate_evenly_and_count_in_no_latency() {
+        let steady = Steady { action: Duration::from_secs(1), duplicates: 0, ..Steady::new(0) };
+        let running = steady.start(vec![Arc::new(Memory::default())], 400).await.unwrap();
+        sleep(2 * steady.action).await;
+        running.open(1);
+        sleep(steady.action / 2).await;
+        let tally = running.stop().await.unwrap().remove(0);
+        // Half of the clients complete a record and acquire the next.
+        assert!((280..520).contains(&tally.ops()), "{}", tally.ops());
+        assert!(tally.quantile_ms(0.99) < 3.0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use tenure_bench::{
-    Bench, CLIENTS_MAX, Device, Disturbed, Filled, HttpNode, Load, Meters, Payloads, Results,
-    Settings, Steady, Via, Window, disturb, fill, fill_orders,
+    Bench, CLIENTS_MAX, Device, Disturbed, Filled, HttpNode, LEASE_MS, Load, Meters, Payloads,
+    Results, Settings, Steady, Via, Window, disturb, fill, fill_orders,
 };
 use tenure_client::{Client, Config};
 use tokio::time::{Instant, sleep_until};
@@ -160,6 +160,9 @@ pub(crate) struct Args {
     /// With steady: the share of acquires that are duplicates [default: 10]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(0..=100))]
     duplicates: Option<u32>,
+    /// With steady: how long each action takes, between its acquire and its complete [default: 0s]
+    #[arg(long, value_name = "DURATION")]
+    action: Option<Millis>,
     /// Add this many acquires that wait for one other record
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(WAITERS_MAX)))]
     waiters: u32,
@@ -189,6 +192,7 @@ impl Args {
         let mut steady = Steady::new(self.filled.saturating_add(self.fill));
         steady.ttl = self.ttl.map_or(steady.ttl, Millis::duration);
         steady.duplicates = self.duplicates.unwrap_or(steady.duplicates);
+        steady.action = self.action.map_or(steady.action, Millis::duration);
         matches!(self.workload, Workload::Steady).then_some(steady)
     }
 }
@@ -287,7 +291,10 @@ async fn start(args: &Args, settings: Settings) -> anyhow::Result<Bench> {
 /// Rejects flags that do not fit together.
 fn check(args: &Args) -> anyhow::Result<()> {
     ensure!(args.seconds > 0 || args.fill > 0, "--seconds 0 needs --fill");
-    let is_enough = |rate: NonZeroU32| args.concurrency <= rate.get().saturating_mul(5);
+    // An action keeps its client busy during one of two calls.
+    let between_calls = 5.0 + args.action.map_or(0.0, |it| it.duration().as_secs_f64() / 2.0);
+    let is_enough =
+        |rate: NonZeroU32| f64::from(args.concurrency) <= f64::from(rate.get()) * between_calls;
     ensure!(
         args.rate.is_none_or(is_enough),
         "at this --rate each client would be idle for over 5 s between calls: lower --concurrency"
@@ -304,6 +311,8 @@ fn check(args: &Args) -> anyhow::Result<()> {
             is_native && args.client == Caller::Raw,
             "steady needs --via native and --client raw"
         );
+        let lease = Duration::from_millis(LEASE_MS);
+        ensure!(steady.action < lease, "--action must be shorter than the lease of {lease:?}");
         ensure!(args.payload.is_none(), "steady generates its own results: omit --payload");
         ensure!(args.during != Some(During::Purge), "steady always purges: omit --during");
         ensure!(
@@ -317,8 +326,8 @@ fn check(args: &Args) -> anyhow::Result<()> {
             "--ttl needs --workload cycle or steady, and --via native"
         );
         ensure!(
-            args.filled == 0 && args.duplicates.is_none(),
-            "--filled and --duplicates need --workload steady"
+            args.filled == 0 && args.duplicates.is_none() && args.action.is_none(),
+            "--action, --filled and --duplicates need --workload steady"
         );
     }
     let Some(during) = args.during else { return Ok(()) };
