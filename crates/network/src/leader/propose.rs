@@ -171,6 +171,7 @@ impl Drop for Task {
 
 impl Task {
     async fn run(self) {
+        let mut last_stamp = (0, 0);
         loop {
             let (ready, present) = self.schedule.ready(&self.gate);
             for (proposal, rejection) in ready.rejected {
@@ -183,7 +184,15 @@ impl Task {
                 self.schedule.refuse(proposal, why);
             }
             match (ready.next, present) {
-                (Next::Send(entry), Some(present)) => self.send(entry, present).await,
+                (Next::Send(entry), Some(present)) => {
+                    let stamp = (present.term, present.ms);
+                    debug_assert!(
+                        stamp >= last_stamp,
+                        "a leader's stamps never decrease within its term"
+                    );
+                    last_stamp = stamp;
+                    self.send(entry, present).await;
+                }
                 (Next::Send(_), None) => unreachable!("an entry is made only for a term"),
                 (Next::Wait(wait), _) => {
                     let until = self.schedule.instant(wait.until.unwrap_or_default());
@@ -232,6 +241,11 @@ impl Task {
             };
             schedule.finish(&gate, in_flight, matches!(result, Some(Ok(_))));
             if let Some(Ok(response)) = &result {
+                debug_assert_eq!(
+                    (response.log_id.committed_leader_id().term, response.data.now_ms),
+                    (present.term, present.ms),
+                    "an entry commits in the term of its stamp, and sets the cluster clock to it"
+                );
                 times.proposed(response.log_id.index, proposed_at);
             }
             respond(requests, &entry.commands, result);

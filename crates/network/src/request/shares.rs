@@ -31,6 +31,7 @@ struct Ledger {
     held: BTreeMap<CredentialId, usize>,
     /// What is left of the reserve.
     reserve: usize,
+    full_reserve: usize,
 }
 
 /// A part of the resource that a credential holds. Dropping it returns the part.
@@ -46,7 +47,7 @@ pub(crate) struct Share {
 impl Shares {
     pub(crate) fn new(capacity: usize) -> Self {
         let reserve = capacity.div_ceil(RESERVE_PART);
-        Self(Arc::new(Mutex::new(Ledger { held: BTreeMap::new(), reserve })))
+        Self(Arc::new(Mutex::new(Ledger { held: BTreeMap::new(), reserve, full_reserve: reserve })))
     }
 
     /// Charges an owner for units that it has got from the capacity.
@@ -93,6 +94,10 @@ impl Share {
                 held.remove();
             }
         }
+        debug_assert!(
+            !ledger.held.is_empty() || ledger.reserve == ledger.full_reserve,
+            "the reserve is full when no credential holds anything"
+        );
     }
 }
 
