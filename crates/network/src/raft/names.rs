@@ -28,12 +28,22 @@ pub(super) struct Names(Mutex<BTreeMap<String, Name>>);
 
 #[derive(Debug, Default)]
 struct Name {
+    /// From the last successful lookup.
     addresses: Vec<SocketAddr>,
+    /// Where the member has last passed a handshake. No lookup replaces it, because DNS can be wrong.
+    confirmed: Option<SocketAddr>,
     in_flight: Option<Lookup>,
     looked_up: Option<Instant>,
     logged: Option<Instant>,
     /// Counts the lookups, so that each puts another address first.
     turn: usize,
+}
+
+impl Name {
+    fn remembered(&self) -> Vec<SocketAddr> {
+        let others = self.addresses.iter().copied().filter(|it| Some(*it) != self.confirmed);
+        self.confirmed.into_iter().chain(others).collect()
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -86,7 +96,7 @@ impl Names {
         let is_notable = found.is_err() || began.elapsed() >= SLOW;
         if is_notable && known.logged.is_none_or(|at| at.elapsed() >= QUIET) {
             known.logged = Some(Instant::now());
-            let (ms, last_addresses) = (began.elapsed().as_millis(), known.addresses.clone());
+            let (ms, last_addresses) = (began.elapsed().as_millis(), known.remembered());
             drop(names);
             match &found {
                 Ok(_) => tracing::warn!(name, ms, "a DNS lookup is slow: check the nameservers"),
@@ -97,13 +107,20 @@ impl Names {
     }
 
     pub(super) fn remembered(&self, name: &str) -> Vec<SocketAddr> {
-        self.0.lock().get(name).map(|known| known.addresses.clone()).unwrap_or_default()
+        self.0.lock().get(name).map(Name::remembered).unwrap_or_default()
+    }
+
+    pub(super) fn confirm(&self, name: &str, address: SocketAddr) {
+        if let Some(known) = self.0.lock().get_mut(name) {
+            known.confirmed = Some(address);
+        }
     }
 
     /// Until a lookup returns the address again.
     pub(super) fn forget(&self, name: &str, address: SocketAddr) {
         if let Some(known) = self.0.lock().get_mut(name) {
             known.addresses.retain(|other| *other != address);
+            known.confirmed.take_if(|confirmed| *confirmed == address);
         }
     }
 }

@@ -5,6 +5,8 @@
 //! - An address counts only once its handshake has passed, because another pod may have inherited it.
 //! - An address is forgotten if the other side fails the handshake. It stays if the connection just
 //!   breaks: a member that restarts must be found again without DNS.
+//! - The address that has last passed a peer's handshake outlasts any lookup. A client's handshake does
+//!   not count, because another node or incarnation can pass it.
 
 #[cfg(test)]
 mod tests;
@@ -76,7 +78,7 @@ impl MemberNet {
                 .map_err(wrong_peer)?;
             Ok(connection)
         };
-        self.dial(address, limit * 2, shake_hands).await
+        self.race(address, limit * 2, shake_hands, drop).await
     }
 
     /// Returns the first connection to `address` that `shake_hands` makes with the dialler it gets. That
@@ -87,6 +89,17 @@ impl MemberNet {
         address: &str,
         limit: Duration,
         shake_hands: impl Fn(Arc<dyn Dialler>) -> F,
+    ) -> io::Result<T> {
+        self.race(address, limit, shake_hands, |ip| self.names.confirm(address, ip)).await
+    }
+
+    /// Dials the IP addresses of a name, and calls `passed` with the first whose handshake passes.
+    async fn race<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        address: &str,
+        limit: Duration,
+        shake_hands: impl Fn(Arc<dyn Dialler>) -> F,
+        passed: impl FnOnce(SocketAddr),
     ) -> io::Result<T> {
         let deadline = Instant::now() + limit;
         let Some(first) = self.names.look_up(&*self.net, address) else {
@@ -105,7 +118,10 @@ impl MemberNet {
             tokio::select! {
                 biased;
                 Some((ip, dialled)) = attempts.next() => match dialled {
-                    Ok(connection) => return Ok(connection),
+                    Ok(connection) => {
+                        passed(ip);
+                        return Ok(connection);
+                    }
                     Err(error) => {
                         if io::Error::kind(&error) == WRONG_PEER {
                             self.names.forget(address, ip);

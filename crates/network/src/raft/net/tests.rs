@@ -116,3 +116,23 @@ async fn a_member_that_restarts_is_found_again_without_dns() {
     net.0.lock().nodes.push((1, 1));
     assert_eq!(dial(&members).await, Ok(0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_lookup_before_an_outage_does_not_replace_the_members_address() {
+    for at_wrong_address in [None, Some((2, 0)), Some((2, 2))] {
+        let nodes = Vec::from_iter(at_wrong_address.into_iter().chain([(1, 1)]));
+        let (members, net) = after_a_dial(World { host: Some(2), nodes, ..World::default() }).await;
+        assert!(dial(&members).await.is_err());
+        net.0.lock().host = None;
+        assert_eq!(dial(&members).await, Ok(0), "{at_wrong_address:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_moves_just_before_an_outage_is_found_at_its_new_address() {
+    let (members, net) = after_a_dial(World { host: Some(2), ..World::default() }).await;
+    assert!(dial(&members).await.is_err());
+    *net.0.lock() = World { nodes: vec![(2, 1)], ..World::default() };
+    assert_eq!([dial(&members).await, dial(&members).await], [Ok(150), Ok(0)]);
+    assert_eq!(net.0.lock().dialled, [1, 2, 2]);
+}
