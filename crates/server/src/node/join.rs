@@ -9,12 +9,16 @@ use tenure_api::ClusterStatus;
 use tenure_api::handshake::{Hello, Role};
 use tenure_transport::wire::Broken;
 use tenure_transport::{Connection, DialError, DialTimeouts};
+use tokio::time::{Instant, sleep};
 
 use crate::common::access::Access;
 use crate::common::http;
 
 /// Timeout for asking a member for the status of its cluster.
 const ANSWER: Duration = Duration::from_secs(5);
+/// How long the only address of `--join` may take to become a member. Nodes often start together.
+const BECOMES_MEMBER: Duration = Duration::from_secs(10);
+const RETRY: Duration = Duration::from_millis(100);
 
 /// Asks the HTTP port of a member for the status of its cluster.
 pub(crate) async fn status(client: &http::Client, address: &str) -> anyhow::Result<ClusterStatus> {
@@ -23,16 +27,38 @@ pub(crate) async fn status(client: &http::Client, address: &str) -> anyhow::Resu
     serde_json::from_slice(&answer.body).with_context(|| format!("{address} is not a Tenure node"))
 }
 
+/// Like [`status`]. If `address` is the only one, this waits a while for it to know its members.
+pub(crate) async fn settled_status(
+    client: &http::Client,
+    address: &str,
+    is_only: bool,
+) -> anyhow::Result<ClusterStatus> {
+    let mut found = status(client, address).await?;
+    if is_only && found.members.is_empty() {
+        tracing::info!(address, "waiting for the node at --join to become a member");
+        let deadline = Instant::now() + BECOMES_MEMBER;
+        while found.members.is_empty() && Instant::now() < deadline {
+            sleep(RETRY).await;
+            found = status(client, address).await?;
+        }
+    }
+    Ok(found)
+}
+
 /// RPC addresses of members of a secured cluster, whose CA is in the file `ca`. `address` is a port
 /// of one of them. The RPC port knows a new node by its certificate. The HTTP port asks for a
 /// credential: the node takes it from the environment, as clients do.
-pub(crate) async fn secured_members(address: &str, ca: &Path) -> anyhow::Result<Vec<String>> {
+pub(crate) async fn secured_members(
+    address: &str,
+    ca: &Path,
+    is_only: bool,
+) -> anyhow::Result<Vec<String>> {
     let keys = Access::with_ca(ca).keys(&[])?;
     let tls = keys.tls.clone().context("cannot set up TLS with the CA")?;
     let hello = Hello::new(None, Role::Client);
     match Connection::dial(&tls, address, hello, DialTimeouts::default()).await {
         Err(DialError::Hello { source: Broken::Http, .. }) if keys.credential.is_some() => {
-            let status = status(&http::Client::new(keys), address).await?;
+            let status = settled_status(&http::Client::new(keys), address, is_only).await?;
             Ok(status.members.into_iter().map(|member| member.rpc).collect())
         }
         Err(DialError::Hello { source: Broken::Http, .. }) => bail!(
