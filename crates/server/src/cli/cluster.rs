@@ -3,6 +3,7 @@
 mod expected;
 mod health;
 mod leaders_view;
+mod region_majority;
 mod result_sizes;
 mod status;
 
@@ -16,7 +17,7 @@ use tokio::time::sleep;
 
 use self::expected::Expected;
 use super::nodes::{self, Nodes};
-use super::replace::{AGAIN, MEMBERS, replace};
+use super::replace::{AGAIN, MEMBERS, replace, waiting_for};
 use crate::common::http::{self, Answer, HttpError};
 use crate::common::input::{List, host_port, items, list};
 use crate::common::output::{self, Format, Progress};
@@ -213,7 +214,7 @@ impl Action {
             if !(is_behind && matches!(self, Self::Promote { .. })) {
                 return Ok(answer);
             }
-            progress.show(&http::detail(&answer));
+            progress.show(&waiting_for(&answer));
             sleep(AGAIN).await;
         }
     }

@@ -158,11 +158,6 @@ impl Client {
         Self { net, credential: keys.credential, member: None }
     }
 
-    /// A client without a credential, over the connections of `net`.
-    pub(crate) fn over(net: Arc<dyn Dialler>) -> Self {
-        Self { net, credential: None, member: None }
-    }
-
     /// A client whose requests any node relays to this member.
     pub(crate) fn for_member(&self, id: Option<u64>) -> Self {
         Self { member: id.map(|id| id.to_string()), ..self.clone() }

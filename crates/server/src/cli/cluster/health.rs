@@ -9,7 +9,7 @@ use hyper::Method;
 use serde_json::json;
 use tenure_api::{ClusterReport, Code};
 
-use super::{leaders_view, result_sizes, status};
+use super::{leaders_view, region_majority, result_sizes, status};
 use crate::cli::nodes::{self, Nodes};
 use crate::common::http::{Answer, Client};
 use crate::common::output::{self, Format};
@@ -80,6 +80,8 @@ fn print(
         (read(answer).context(NO_STATUS)?.status, status::measurements(answer));
     let (full, warnings) = (&measured.storage_full, status::warnings(&status, &measured));
     let is_degraded = !warnings.is_empty();
+    // The cluster works as it was set up, so this does not make it degraded.
+    let placement = region_majority::warning(&status.members);
     let leader = status.leader.as_ref().map(|leader| leader.id).filter(|_| is_confirmed);
     let (answering, all) = status::voters(&status);
     let (verdict, fault) = match leader {
@@ -104,8 +106,9 @@ fn print(
             "degraded": is_degraded,
             "warnings": warnings,
         });
-        if let (Some(note), Some(health)) = (note, health.as_object_mut()) {
-            health.insert("notes".to_owned(), json!([note]));
+        let notes = Vec::from_iter(note.into_iter().chain(placement));
+        if let Some(health) = health.as_object_mut().filter(|_| !notes.is_empty()) {
+            health.insert("notes".to_owned(), json!(notes));
         }
         output::line(health)?;
     } else {
@@ -115,7 +118,7 @@ fn print(
             None => "healthy",
         };
         output::line(format!("{health}: {verdict}"))?;
-        warnings.into_iter().map(warning).try_for_each(output::line)?;
+        warnings.into_iter().chain(placement).map(warning).try_for_each(output::line)?;
         note.iter().try_for_each(|note| output::line(format!("note: {}", harmless(note))))?;
     }
     let serving = if strict && is_degraded { ExitCode::FAILURE } else { ExitCode::SUCCESS };
