@@ -80,7 +80,7 @@ jobs:
           - { runner: ubuntu-24.04, flags: "" }
           - { runner: ubuntu-24.04-arm, flags: --server-only }
     runs-on: ${{ matrix.runner }}
-    # The binary needs a C library as new as that of its build, and the Containerfile has Debian 12's.
+    # The binary needs a C library as new as that of its build, and must still run on Debian 12.
     container: rust:1-bookworm
     timeout-minutes: 240
     steps:
