@@ -61,7 +61,7 @@ const fn simulated(test: &'static str) -> Ring {
 }
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 79] = [
+pub(crate) const BUGS: [Bug; 80] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -532,6 +532,11 @@ pub(crate) const BUGS: [Bug; 79] = [
             UNITS,
             "tests::crash_images::a_flipped_bit_in_the_last_entry_before_zeros_stops_the_node",
         )],
+    },
+    Bug {
+        number: 80,
+        name: "founder-grants-alone",
+        rings: &[simulated("a_second_founder_grants_nothing_and_is_reported")],
     },
 ];
 

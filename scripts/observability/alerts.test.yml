@@ -393,3 +393,16 @@ tests:
       - alertname: TenureStandbyAbsent
         eval_time: 60m
         exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_split_peers{job="tenure",instance="a"}', values: '0 1 0 2+0x60' }
+    alert_rule_test:
+      - alertname: TenureSplitCluster
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: TenureSplitCluster
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { job: tenure, severity: critical }
+            exp_annotations:
+              summary: A second cluster has the same ID, so a key can run in both. tenure cluster health has its address.

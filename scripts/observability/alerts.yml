@@ -21,6 +21,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: One more failure stops all writes. tenure cluster status shows which voters are down.
+      - alert: TenureSplitCluster
+        expr: max by (job) (tenure_split_peers) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: A second cluster has the same ID, so a key can run in both. tenure cluster health has its address.
       - alert: TenureDegraded
         expr: max by (job) (tenure_degraded) == 1
         for: 5m

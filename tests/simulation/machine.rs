@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use tenure_network::{Config, JoinMode, Node, Setup};
+use tenure_network::{Config, JoinMode, Node, Policy, Setup};
 use tenure_state_machine::{ClusterVersion, Incarnation, Versions};
 use tenure_storage::{
     Disk, LogStore, Member, SimulatedDisk, StateStore, StoredMembership, open_as,
@@ -51,6 +51,8 @@ pub(crate) struct Machine {
     /// When its clocks stand still.
     pub(crate) stops: Stops,
     config: Config,
+    /// For the next start.
+    pub(crate) policy: Mutex<Policy>,
     /// Whether the node has memory for caches. None if each start draws that.
     pub(crate) has_caches: Mutex<Option<bool>>,
     /// Added to each operation on the disk.
@@ -134,6 +136,7 @@ impl Machine {
                 region: config.region.clone().or_else(|| region_name(region(id)).parse().ok()),
                 ..config.clone()
             },
+            policy: Mutex::default(),
             has_caches: Mutex::default(),
             disk_delay: Arc::default(),
             table_delay: Arc::default(),
@@ -146,6 +149,12 @@ impl Machine {
             max_version: AtomicU16::new(max_version.0),
             early_answers: AtomicU64::new(0),
         }
+    }
+
+    /// Gives the machine the addresses of another id.
+    pub(crate) fn at_address_of(mut self, id: u64) -> Self {
+        self.config.address = member(id);
+        self
     }
 
     /// Makes the disk slow, or normal again.
@@ -291,9 +300,10 @@ impl Machine {
             tracing: None,
             security: Default::default(),
         };
+        let policy = self.policy.lock().clone();
         let started = tokio::select! {
             biased;
-            started = Node::start(setup) => started,
+            started = Node::start_with(setup, policy) => started,
             why = fail.raised() => return Err(why),
             () = self.stop.notified() => {
                 self.hide();

@@ -10,6 +10,7 @@
 //!     tests/simulate --liveness             # demands service under sequences of faults: see `gray::liveness`
 //!     tests/simulate --actions              # performs what the cluster approves: see `gray::actions`
 //!     tests/simulate --quorum-loss          # times the return of service: see `gray::quorum_loss`
+//!     tests/simulate --founders             # starts a second cluster with the same ID: see `gray::founders`
 //!     tests/simulate --locks                # checks locks and semaphores: see `gray::locks`
 //!
 //! # How it works
@@ -140,6 +141,9 @@ struct Variant {
     /// Runs locks and semaphores, with cancellations, late copies of requests and frozen holders.
     #[arg(long, conflicts_with_all = ["defect", "regions", "service"])]
     locks: bool,
+    /// Starts a second founder, which must grant nothing and must be reported.
+    #[arg(long, conflicts_with_all = ["defect", "regions", "service", "locks"])]
+    founders: bool,
     /// Multiplies the time limits for service. Lost packets and split votes make some runs miss them.
     #[arg(long, default_value_t = 1, requires = "service", value_parser = clap::value_parser!(u32).range(1..=3))]
     slack: u32,
@@ -161,6 +165,7 @@ impl Variant {
         args.extend(self.actions.then(|| "--actions".to_owned()));
         args.extend(self.quorum_loss.then(|| "--quorum-loss".to_owned()));
         args.extend(self.locks.then(|| "--locks".to_owned()));
+        args.extend(self.founders.then(|| "--founders".to_owned()));
         args.extend((self.slack > 1).then(|| format!("--slack={}", self.slack)));
         args.extend(defect.map(|defect| format!("--defect={}", defect.get_name())));
         args
@@ -206,6 +211,7 @@ fn main() -> ExitCode {
         Variant { actions: true, .. } => gray::actions::run,
         Variant { quorum_loss: true, .. } => gray::quorum_loss::run,
         Variant { locks: true, .. } => gray::locks::run,
+        Variant { founders: true, .. } => gray::founders::run,
         _ => run::run,
     };
     let run = std::thread::spawn(move || run(seed, args.variant, args.trace)).join();

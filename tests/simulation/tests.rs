@@ -120,6 +120,11 @@ fn service_returns_after_the_leader_has_lost_its_majority() {
 }
 
 #[test]
+fn a_second_founder_grants_nothing_and_is_reported() {
+    are_right(&["--founders", "--from", "0", "--seeds", "4"]);
+}
+
+#[test]
 fn locks_keep_their_invariants() {
     are_right(&["--locks", "--from", "0", "--seeds", "4"]);
 }

@@ -1,6 +1,7 @@
 //! The leader's verdict on the members of its cluster.
 
 use serde::{Deserialize, Serialize};
+use tenure_state_machine::Incarnation;
 
 /// The member `health` of `GET /v1/cluster`. The cluster is *degraded* while it has findings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +44,19 @@ impl Finding {
     #[must_use]
     pub fn new(member: Option<u64>, reason: String, advice: String) -> Self {
         Self { member, reason, advice }
+    }
+
+    /// A second cluster with the same ID responds at `address`, where `member` should be.
+    #[must_use]
+    pub fn split(member: Option<u64>, address: &str, own: Incarnation, other: Incarnation) -> Self {
+        let instead = member.map_or_else(String::new, |id| format!(" instead of node {id}"));
+        let reason = format!(
+            "split cluster: a second cluster with the same ID responds at {address}{instead} \
+             (incarnation {other}, not {own})"
+        );
+        let advice = "a key can run in both: stop one of them, and keep its data. See \"Undo a \
+            split\" in the manual";
+        Self::new(member, reason, advice.to_owned())
     }
 }
 

@@ -10,6 +10,9 @@ use crate::cause::Cause;
 /// When to retry after a quota was exceeded, in milliseconds: when a rate has recovered a little.
 pub(crate) const QUOTA_RETRY_AFTER_MS: u64 = 1000;
 
+/// How the reason of [`Refusal::awaiting_voters`] begins.
+const AWAITING_VOTERS: &str = "the new cluster grants no lease until it has";
+
 /// Stands for the next free id, where a node is to be added.
 pub const NEXT_ID: u64 = 0;
 
@@ -51,7 +54,7 @@ pub enum Refusal {
     },
     /// There are too many waiters or requests, or the node cannot respond for another [`Cause`]. Nothing
     /// was proposed.
-    #[error("{}{reason}", Cause::of_reason(.reason).map_or("the node is overloaded: ", |_| ""))]
+    #[error("{}{reason}", overload_prefix(.reason))]
     Overloaded {
         /// Which limit was reached.
         reason: String,
@@ -119,6 +122,11 @@ pub enum Refusal {
     },
 }
 
+fn overload_prefix(reason: &str) -> &'static str {
+    let has_other_cause = Cause::of_reason(reason).is_some() || reason.starts_with(AWAITING_VOTERS);
+    if has_other_cause { "" } else { "the node is overloaded: " }
+}
+
 fn quota_exceeded(exceeded: &QuotaExceeded, is_rate: bool) -> String {
     let QuotaExceeded { scope, limit, .. } = exceeded;
     match is_rate {
@@ -144,6 +152,16 @@ fn needed_role(verb: &str) -> &'static str {
 }
 
 impl Refusal {
+    /// A new cluster has fewer voters than it waits for. All released clients retry this refusal.
+    #[must_use]
+    pub fn awaiting_voters(wanted: usize, voters: usize, learners: usize) -> Self {
+        let reason = format!(
+            "{AWAITING_VOTERS} {wanted} voters (voters: {voters}, learners awaiting promotion: \
+             {learners})"
+        );
+        Self::Overloaded { reason, retry_after_ms: 1000 }
+    }
+
     /// The refusal as a client of this protocol version knows it.
     #[must_use]
     pub fn in_protocol(self, protocol: u16) -> Self {

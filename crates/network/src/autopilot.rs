@@ -6,8 +6,10 @@ mod broken_links;
 mod link;
 pub(crate) mod log;
 pub(crate) mod polls;
-mod probes;
+pub(crate) mod probes;
 mod progress;
+pub(crate) mod splits;
+pub(crate) mod stalls;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use tokio::time::{Instant, sleep_until};
 
 use self::backlog::Backlog;
 use self::board::Board;
+use self::stalls::Replication;
 use crate::health::judge::{Action, Decision, Facts, SLOW_ROUND_TRIP, judge};
 use crate::health::probed::ProbedLinks;
 use crate::health::space::Space;
@@ -81,6 +84,7 @@ impl Autopilot {
         let (mut commits, mut acting, mut late) =
             (Commits::default(), JoinSet::new(), Duration::ZERO);
         let (mut backlog, mut overloaded_until) = (Backlog::default(), Instant::now());
+        let mut replication = Replication::default();
         loop {
             // Raft is the last to know of a successor while its disk hangs.
             let leads = members.leads() && self.roles.borrow().other_leader.is_none();
@@ -90,6 +94,7 @@ impl Autopilot {
             while acting.try_join_next().is_some() {}
             let mut space = Space::default();
             if leads {
+                replication.check(&members.status(), &board.stalls);
                 if members.proposer.has_backlog() {
                     overloaded_until = Instant::now() + members.silent;
                 }
@@ -119,7 +124,7 @@ impl Autopilot {
                     acting.spawn(act(members.clone(), action));
                 }
             } else {
-                (commits, backlog) = Default::default();
+                (commits, backlog, replication) = Default::default();
                 *members.topology.lock() = Topology::default();
                 let Verdict { term, leader, .. } = board.last_verdict();
                 if board.is_dismissed(term) && acting.is_empty() {

@@ -158,6 +158,10 @@ pub struct Policy {
     /// As the leader, it promotes healthy learners until there are this many voters. Only learners
     /// that have this setting themselves are promoted.
     pub voters: Option<NonZeroU32>,
+    /// As the leader of a new cluster, it grants no lease until the cluster has all its `voters`.
+    pub wait_for_voters: bool,
+    /// RPC addresses at which it looks for a split while the cluster has fewer than `voters`.
+    pub expected_peers: Vec<String>,
     /// As the leader, it commits an empty entry after this time without another one, so that a restart
     /// loses no more cluster time than that. Zero, the default, keeps the log of an idle cluster still.
     pub idle_tick: Duration,

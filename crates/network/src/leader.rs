@@ -17,6 +17,7 @@ mod answer;
 mod batch;
 pub(crate) mod caller;
 mod decide;
+pub(crate) mod formation;
 pub(crate) mod gate;
 pub(crate) mod load;
 pub(crate) mod offers;

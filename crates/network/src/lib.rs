@@ -36,7 +36,13 @@
 //!
 //! # Invariants
 //!
-//! Each is documented at the top of the module that keeps it. `tenure_scheduler` has those of
+//! Builds with debug assertions check these:
+//!
+//! - A leader's stamps never decrease within its term.
+//! - An entry commits in the term of its stamp, and sets the cluster clock to that stamp.
+//! - A reserve of memory or waiters is full when no credential holds anything.
+//!
+//! The others are documented at the top of the module that keeps them. `tenure_scheduler` has those of
 //! priorities, the window, waiters and withdrawals.
 //!
 //! | subject | modules |
@@ -50,6 +56,7 @@
 //! | authentication | `security`, `leader::gate`, `jobs::first_admin`, `router::logins`, `listeners::native::intake`, `router::lost_admin` |
 //! | erasure, rates and quotas | `jobs::erase`, `leader::rates`, `jobs::quotas` |
 //! | regions and early answers | `regions`, `leader::offers`, `router::early` |
+//! | a second cluster with the same ID | `leader::formation`, `autopilot::splits` |
 //! | sick members | `health` |
 //! | audit, metrics and traces | `router::audit`, `observe` |
 //!

@@ -39,6 +39,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::autopilot::stalls::Stalls;
 use crate::leader::LeaderService;
 use crate::leader::gate::Gate;
 use crate::leader::load::Loader;
@@ -65,6 +66,7 @@ pub(crate) struct Router {
     pub(crate) bound: Arc<Bound>,
     pub(crate) members: Members,
     pub(crate) forwarder: Forwarder,
+    pub(crate) stalls: Stalls,
     pub(crate) roles: watch::Receiver<Roles>,
     pub(crate) monitor: Monitor,
     pub(crate) audit: Audit,

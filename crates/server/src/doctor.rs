@@ -20,6 +20,7 @@ mod machine;
 #[cfg(target_os = "linux")]
 mod permissions;
 mod ports;
+mod splits;
 mod versions;
 
 use std::path::Path;

@@ -115,7 +115,7 @@ impl Run {
     }
 
     /// None if the node has not responded. The error says whether the request was surely refused.
-    fn ask(&mut self, id: u64, ask: Ask) -> Option<Result<(), bool>> {
+    pub(super) fn ask(&mut self, id: u64, ask: Ask) -> Option<Result<(), bool>> {
         let ports = self.network.ports.clone();
         self.finish(async move {
             let (hello, address) = (Hello::new(None, Role::Client), address(id));
@@ -130,17 +130,23 @@ impl Run {
         self.ask(leader, Ask::Change(change)) != Some(Err(true))
     }
 
-    /// Kills the node, so that it cannot hand over leadership first.
-    fn stop_if_safe(&mut self, id: u64) -> bool {
+    /// The whole HTTP response. Empty if the node has not responded.
+    pub(super) fn get(&mut self, id: u64, path: &str) -> String {
         let ports = self.network.ports.clone();
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         let response = self.finish(async move {
             let mut socket = ports.dial(&member(id).http).await.ok()?;
-            let request = b"GET /stopz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-            socket.write.write_all(request).await.ok()?;
+            socket.write.write_all(request.as_bytes()).await.ok()?;
             let mut response = String::new();
             socket.read.read_to_string(&mut response).await.ok().map(|_| response)
         });
-        let is_safe = response.is_some_and(|response| response.starts_with("HTTP/1.1 200"));
+        response.unwrap_or_default()
+    }
+
+    /// Kills the node, so that it cannot hand over leadership first.
+    fn stop_if_safe(&mut self, id: u64) -> bool {
+        let is_safe = self.get(id, "/stopz").starts_with("HTTP/1.1 200");
         if is_safe {
             self.kill(id);
         }

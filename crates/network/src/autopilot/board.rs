@@ -9,17 +9,21 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_api::health::{Condition, Health};
 use tenure_storage::{Disk, LogStore, StateStore, Storage};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::broken_links::BrokenLinks;
 use super::link::Link;
+use super::probes::ProbeState;
 use super::progress::{ApplyProgress, is_flush};
+use super::splits::Splits;
+use super::stalls::Stalls;
 use crate::config::{Config, Policy};
 use crate::health::judge::{ROUNDS, SLOW_DISK};
 use crate::health::probed::ProbedLinks;
 use crate::health::space::Space;
 use crate::health::{Details, Report, Verdict};
+use crate::leader::formation::Formation;
 use crate::raft::envelope::PROBE_PROTOCOL;
 
 /// An idle log is synced after this pause, so that a slow disk is known before a request meets it.
@@ -43,6 +47,11 @@ pub(crate) struct Board {
     own: Mutex<Report>,
     pub(super) links: Mutex<BTreeMap<u64, Link>>,
     broken_links: Mutex<BrokenLinks>,
+    pub(crate) stalls: Stalls,
+    /// Signals that the probes of any link have stopped passing.
+    pub(super) probe_failures: watch::Sender<()>,
+    pub(crate) splits: Splits,
+    formation: Formation,
     /// When a read was last seen waiting for a slow disk.
     slow_read: Mutex<Option<Instant>>,
     /// Whether this node's reads were slow when it last resigned.
@@ -89,6 +98,10 @@ impl Board {
             own: Mutex::new(own),
             links: Mutex::default(),
             broken_links: Mutex::default(),
+            stalls: Stalls::new(config.election_max / 2),
+            probe_failures: watch::Sender::default(),
+            splits: Splits::new(policy),
+            formation: Formation::new(config, policy),
             slow_read: Mutex::default(),
             resigned_with_slow_reads: AtomicBool::default(),
             verdict: Mutex::default(),
@@ -197,7 +210,8 @@ impl Board {
         let links = self.links.lock();
         let fresh = links.iter().filter(|(_, link)| link.report(self.fresh_for).is_some());
         let probed = fresh.filter(|(_, link)| link.protocol >= PROBE_PROTOCOL);
-        probed.filter_map(|(id, link)| Some((*id, link.probes.pass()?))).collect()
+        let known = probed.filter(|(_, link)| !matches!(link.probes, ProbeState::Unknown { .. }));
+        known.map(|(id, link)| (*id, link.probes == ProbeState::Passing)).collect()
     }
 
     /// The results of this node's probes, and of those that the members have reported lately.
@@ -327,7 +341,13 @@ impl Board {
 
     /// None without a leader, and under one of an older build.
     pub(crate) fn health(&self) -> Option<Health> {
-        let mut health = self.verdict_within(self.fresh_for)?.explain(&self.probed_links());
+        let verdict = self.verdict_within(self.fresh_for)?;
+        let mut health = verdict.explain(&self.probed_links());
+        verdict.add_causes(
+            &mut health,
+            self.splits.findings(),
+            self.formation.refusal(&self.state),
+        );
         health.findings.extend(self.broken_links.lock().findings(self.fresh_for));
         Some(health)
     }

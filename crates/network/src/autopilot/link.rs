@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::probes::Probes;
+use super::probes::ProbeState;
 use crate::health::judge::SLOW_ROUND_TRIP;
 use crate::health::{Details, Report};
 
@@ -18,7 +18,7 @@ pub(super) struct Link {
     /// The protocol version of the polls.
     pub(super) protocol: u16,
     /// This node's probes of the link.
-    pub(super) probes: Probes,
+    pub(super) probes: ProbeState,
     /// The results of the member's own probes, by the other end of each link.
     pub(super) probed: BTreeMap<u64, bool>,
     /// When the poll was sent that has no answer yet.

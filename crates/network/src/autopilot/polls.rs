@@ -16,7 +16,7 @@ use tokio_util::task::JoinMap;
 
 use super::board::Board;
 use super::link::Link;
-use super::probes::{self, Probes};
+use super::probes::{self, ProbeState};
 use crate::health::judge::ROUNDS;
 use crate::raft::envelope::{self, Request, Response};
 use crate::raft::send::PeerDialler;
@@ -76,7 +76,7 @@ impl Poller<'_> {
             // A member that has just answered is more likely behind a bad link than gone.
             if self.board.report_of(self.id).is_none() {
                 self.backoff = MAX_BACKOFF.min(self.backoff * 2);
-                self.update(|link| link.probes = Probes::default());
+                self.update(|link| link.probes = ProbeState::default());
             }
         }
     }
@@ -120,6 +120,9 @@ impl Poller<'_> {
             };
             self.update(|link| {
                 link.answered(report);
+                if link.probed.iter().any(|(to, passed)| *passed && probed.get(to) != Some(&true)) {
+                    self.board.probe_failures.send_replace(());
+                }
                 (link.details, link.probed) = (details, probed);
                 link.resigned_with_slow_reads = had_slow_reads;
             });

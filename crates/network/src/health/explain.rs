@@ -1,9 +1,13 @@
 //! A verdict for people: each finding with its reason and the next step.
 
+use tenure_api::Refusal;
 use tenure_api::health::{Condition, Finding, Health, MemberHealth};
 
 use super::probed::ProbedLinks;
 use super::{Assessment, Verdict};
+
+const START_VOTERS: &str =
+    "start more nodes with --join and --voters; an odd number of voters grows by two at once";
 
 /// Fewer voters survive no failure.
 const FAULT_TOLERANT: usize = 3;
@@ -24,12 +28,31 @@ impl Verdict {
         health
     }
 
+    /// Adds what only this node knows: its `splits`, and why the cluster is `waiting`. These replace the
+    /// findings that they cause, whose advice would be wrong.
+    pub(crate) fn add_causes(
+        &self,
+        health: &mut Health,
+        splits: Vec<Finding>,
+        waiting: Option<Refusal>,
+    ) {
+        let advice = if splits.is_empty() { START_VOTERS } else { "undo the split" };
+        let mut causes = splits;
+        causes.extend(waiting.map(|why| Finding::new(None, why.to_string(), advice.to_owned())));
+        let too_few_voters = self.too_few_voters().filter(|_| !causes.is_empty());
+        health.findings.retain(|finding| match finding.member {
+            Some(id) => causes.iter().all(|cause| cause.member != Some(id)),
+            None => Some(finding) != too_few_voters.as_ref(),
+        });
+        health.findings.splice(..0, causes);
+    }
+
     fn too_few_voters(&self) -> Option<Finding> {
         let (voters, members) = (self.voters().count(), self.members.len());
         let (reason, advice) = match self.wanted_voters() {
             Some(wanted) => (
                 format!("the cluster has {voters} of the {wanted} voters that --voters asks for"),
-                "start more nodes with --join and --voters; an odd number of voters grows by two at once",
+                START_VOTERS,
             ),
             None if voters < members.min(FAULT_TOLERANT) => (
                 format!("only {voters} of {members} members are voters"),
@@ -57,7 +80,7 @@ impl Assessment {
             ),
             Condition::DiskFull => (
                 format!("the disk of node {id} is almost full"),
-                "free space outside of the data directory, or enlarge the disk",
+                "free space or inodes outside of the data directory, or enlarge the disk",
             ),
             Condition::SlowDisk => (
                 format!(

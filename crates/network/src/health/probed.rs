@@ -14,8 +14,12 @@ const ADVICE: &str = "the likely cause is an MTU mismatch, for example on a VPN 
 pub(crate) struct ProbedLinks(pub(crate) BTreeMap<(u64, u64), bool>);
 
 impl ProbedLinks {
-    fn passes(&self, one: u64, other: u64) -> Option<bool> {
-        self.0.get(&(one.min(other), one.max(other))).copied().or((one == other).then_some(true))
+    fn passes(&self, one: u64, other: u64) -> bool {
+        one == other || self.0.get(&(one.min(other), one.max(other))) == Some(&true)
+    }
+
+    fn fails(&self, one: u64, other: u64) -> bool {
+        self.0.get(&(one.min(other), one.max(other))) == Some(&false)
     }
 
     fn failed(&self) -> impl Iterator<Item = (u64, u64)> {
@@ -29,7 +33,7 @@ impl ProbedLinks {
 
     /// Whether a member's probes pass with a majority of the voters.
     pub(super) fn confirm(&self, id: u64, voters: &BTreeSet<u64>) -> bool {
-        let passing = voters.iter().filter(|voter| self.passes(id, **voter) == Some(true));
+        let passing = voters.iter().filter(|voter| self.passes(id, **voter));
         passing.count() > voters.len() / 2
     }
 
@@ -40,8 +44,7 @@ impl ProbedLinks {
         voters: &BTreeSet<u64>,
         reaches: impl Fn(u64) -> bool,
     ) -> bool {
-        let is_left =
-            |voter| voter == id || reaches(voter) && self.passes(id, voter) != Some(false);
+        let is_left = |voter| voter == id || reaches(voter) && !self.fails(id, voter);
         self.failures(id) > 0
             && voters.iter().filter(|it| is_left(**it)).count() <= voters.len() / 2
     }

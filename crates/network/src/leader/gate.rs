@@ -1,4 +1,5 @@
-//! What may pass to the log: by the caller's credential, the cluster version, free space and a restore.
+//! What may pass to the log: by the caller's credential, the cluster version, free space, a restore, and
+//! the voters of a new cluster.
 //!
 //! - The leader decides, by its applied credentials, when it takes a request and each time
 //!   that a waiting request may be answered. A node that forwards a request judges nothing: it could
@@ -26,6 +27,7 @@ use tenure_state_machine::access::{
 use tenure_state_machine::{ClusterVersion, Command, Name, Transition, time};
 use tenure_storage::StateStore;
 
+use super::formation::Formation;
 use crate::request::operation::{Operation, Rules};
 use crate::request::origin::Authority;
 use crate::request::shares::Owner;
@@ -42,6 +44,7 @@ pub(crate) struct Gate {
     pub(crate) state: StateStore,
     pub(crate) time: Arc<LeaderTime>,
     pub(crate) disk_full: Arc<AtomicBool>,
+    pub(crate) formation: Formation,
     /// The operator's first credential, from the settings of this node.
     pub(crate) first_admin: Option<Principal>,
 }
@@ -134,12 +137,17 @@ impl Gate {
     }
 
     /// Checks that commands may go into the log. The cluster version must include them. While a
-    /// restored cluster is held, no acquire is allowed. While the disk is almost full, only commands
-    /// that do not make the state larger are.
+    /// restored cluster is held or a new one awaits its voters, no acquire is allowed. While the disk is
+    /// almost full, only commands that do not make the state larger are.
     pub(super) fn check_may_propose(&self, commands: &[Command]) -> Outcome<()> {
         self.check_version(commands)?;
         self.check_has_admin(commands)?;
         self.check_not_held(commands)?;
+        if let Some(refusal) = self.formation.refusal(&self.state)
+            && commands.iter().any(|command| command.acquire().is_some())
+        {
+            return Err(Undecided::Refused(refusal));
+        }
         let grows = |command: &Command| match command {
             Command::Acquire(_)
             | Command::Complete(_)

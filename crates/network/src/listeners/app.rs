@@ -98,6 +98,7 @@ impl App {
             leads: self.time.present().is_some(),
             silent_ms: silent_ms(&status),
             health: self.board.health(),
+            split_peers: self.board.splits.findings().len() as u64,
             backup_age_seconds: self.backups.age_seconds(),
             not_after: self.security.not_after(),
         }
@@ -106,7 +107,10 @@ impl App {
     /// Why the node is not ready. None if it is.
     pub(crate) fn unready(&self) -> Option<&'static str> {
         if !self.recovered.load(Ordering::Relaxed) {
-            return Some("the node is still replaying its log");
+            return Some(match self.log.last() {
+                None => "the node has not joined a cluster yet",
+                Some(_) => "the node is still replaying its log",
+            });
         }
         // As the leader it is all that the cluster has.
         if self.board.report().is_damaged && !self.router.roles.borrow().serves {

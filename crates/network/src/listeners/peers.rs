@@ -11,6 +11,7 @@ use tenure_transport::WriteHalf;
 
 use super::http::routes::Routes;
 use crate::autopilot::board::Board;
+use crate::autopilot::probes;
 use crate::health::{Details, Report, Verdict};
 use crate::raft::envelope::Relayed;
 use crate::raft::receive::Host;
@@ -39,6 +40,10 @@ impl Host for PeerHost {
 
     fn probed(&self) -> BTreeMap<u64, bool> {
         self.board.own_probes()
+    }
+
+    fn probe_is_overdue(&self) -> BoxFuture<'_, ()> {
+        Box::pin(probes::next_is_overdue(&self.board))
     }
 
     fn is_dismissed(&self, term: u64) -> bool {

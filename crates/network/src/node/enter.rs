@@ -10,7 +10,7 @@ use tenure_storage::Member;
 use tokio::time::{sleep, timeout};
 
 use super::{JoinMode, Node};
-use crate::autopilot::polls;
+use crate::autopilot::{polls, splits};
 use crate::error::StartError;
 use crate::listeners::app::App;
 use crate::membership::{copies, enter};
@@ -61,6 +61,7 @@ impl Node {
         self.raft.runtime_config().elect(true);
         let App { recorder, reporter, members, config, board, .. } = &*self.shared;
         self.spawn(polls::run(Arc::clone(board), self.raft.clone(), dialler.clone()));
+        self.spawn(splits::run(Arc::clone(board), dialler.clone()));
         if config.history {
             self.spawn(Arc::clone(recorder).run(Arc::clone(reporter), members.clone()));
         }

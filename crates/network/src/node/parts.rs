@@ -18,6 +18,7 @@ use crate::clock::Clock;
 use crate::config::{Config, Policy, Profile};
 use crate::error::StartError;
 use crate::leader::LeaderService;
+use crate::leader::formation::Formation;
 use crate::leader::gate::Gate;
 use crate::leader::load::Loader;
 use crate::leader::offers::Offers;
@@ -144,6 +145,7 @@ impl Core {
             state: state.clone(),
             time: Arc::clone(&time),
             disk_full: Arc::default(),
+            formation: Formation::new(&config, policy),
             first_admin: security.first_admin(),
         });
         let proposer = Proposer::start(propose::Task {
@@ -219,6 +221,7 @@ impl Core {
                 DIAL,
                 Early::new(raft.clone(), Arc::clone(&dialler.identity), Arc::clone(metrics)),
             ),
+            stalls: self.board.stalls.clone(),
             roles,
             monitor: Monitor {
                 metrics: Arc::clone(metrics),

@@ -118,6 +118,7 @@ pub(crate) struct GaugeValues {
     /// The ids of other members, and for how many milliseconds each has been silent.
     pub(crate) silent_ms: Vec<(u64, u64)>,
     pub(crate) health: Option<Health>,
+    pub(crate) split_peers: u64,
     /// Infinite if this node has written no backup.
     pub(crate) backup_age_seconds: f64,
     /// None for a node without certificates.
@@ -340,13 +341,15 @@ impl GaugeValues {
         let is_degraded = self.health.as_ref().is_some_and(|health| !health.findings.is_empty());
         let help = "Whether a member is unhealthy, or there are too few voters";
         r.register("degraded", help, ConstGauge::new(u64::from(is_degraded)));
+        let help = "Addresses at which a second cluster with the same ID responds";
+        r.register("split_peers", help, ConstGauge::new(self.split_peers));
     }
 
     fn register_others(&self, r: &mut Registry) {
         if let Some(free) = self.vitals.disk_free_bytes {
             r.register(
                 "disk_free_bytes",
-                "Free space for the data directory",
+                "Free space for the data directory; less if inodes are scarce",
                 ConstGauge::new(free),
             );
         }

@@ -102,6 +102,8 @@ pub(crate) trait Host: Debug + Send + Sync {
     fn resigned_with_slow_reads(&self) -> bool;
     /// Whether large packets pass, for each member of which this node's probes have shown that.
     fn probed(&self) -> BTreeMap<u64, bool>;
+    /// Called after a probe. Returns when this node needs the next one at once.
+    fn probe_is_overdue(&self) -> BoxFuture<'_, ()>;
     /// Whether the leader of this term has resigned.
     fn is_dismissed(&self, term: u64) -> bool;
     fn first_attempts(&self, node_id: u64) -> u64;
@@ -155,10 +157,17 @@ pub(crate) async fn serve(
     let replies = Replies { write: write.into(), protocol };
     let mut receiving = None;
     let mut bytes = Vec::new();
+    let mut carries_probes = false;
     loop {
-        let frame = next_frame(&mut frames, &replies).await?;
+        let frame = tokio::select! {
+            biased;
+            frame = next_frame(&mut frames, &replies) => frame?,
+            // Closing the connection asks for a probe.
+            () = async { service.host.probe_is_overdue().await }, if carries_probes => return Ok(()),
+        };
         if let Some(request) = envelope::open(&frame) {
             let request = request?;
+            carries_probes = matches!(request, Request::Probe(_));
             if let (Request::Relay(relayed), Ok(())) = (&request, service.check_sender(&allowed)) {
                 let mut write = replies.write.into_inner();
                 return tokio::select! {

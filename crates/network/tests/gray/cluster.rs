@@ -184,6 +184,10 @@ impl Cluster {
         *self.links.max_packet.lock() = directions.iter().map(|it| (*it, 1400)).collect();
     }
 
+    pub(crate) fn large_writes(&self) -> u64 {
+        *self.links.large_writes.lock()
+    }
+
     pub(crate) fn set_link(&self, id: u64, link: Link) {
         self.links.of.lock().insert(id, link);
     }

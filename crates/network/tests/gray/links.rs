@@ -34,6 +34,8 @@ pub(crate) struct Links {
     pub(crate) cut: Mutex<BTreeSet<(u64, u64)>>,
     /// Larger packets from the first node of a pair to the second are dropped.
     pub(crate) max_packet: Mutex<BTreeMap<(u64, u64), usize>>,
+    /// The number of writes that have filled a packet.
+    pub(crate) large_writes: Mutex<u64>,
     /// By node, and whether it sends.
     busy_until: Mutex<BTreeMap<(u64, bool), Instant>>,
 }
@@ -59,6 +61,7 @@ impl Links {
                 }
                 let (mut leaves, mut delay) = (Instant::now(), Duration::ZERO);
                 carried += length;
+                *self.large_writes.lock() += u64::from(length >= PACKET);
                 for id in [from, to] {
                     let link = self.of.lock().get(&id).copied().unwrap_or_default();
                     if link.resets_after.is_some_and(|most| carried > most) {

@@ -12,6 +12,7 @@ mod actions;
 mod bootstrap;
 mod cluster;
 mod combined;
+mod founders;
 mod links;
 mod mtu;
 mod overload;

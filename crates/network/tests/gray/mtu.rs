@@ -83,3 +83,52 @@ async fn a_thin_busy_or_cut_link_is_not_said_to_drop_large_packets() {
         }
     }
 }
+
+/// A cluster whose probes have backed off to 10 s. The next ones are 7 s away.
+async fn calm(leader: u64) -> Cluster {
+    let cluster = Cluster::with(Config::default()).await;
+    cluster.lead(leader).await;
+    sleep(ms(35_000)).await;
+    let before = cluster.large_writes();
+    within(31, "a probe", async || cluster.large_writes() > before).await;
+    sleep(ms(3000)).await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_cluster_probes_rarely_and_still_finds_a_broken_link() {
+    let cluster = calm(1).await;
+    let before = cluster.large_writes();
+    sleep(ms(60_000)).await;
+    // Three links, each with a request and a response.
+    let probes = (cluster.large_writes() - before) / 6;
+    assert!((3..=4).contains(&probes), "{probes} probes per link and minute");
+    cluster.drop_large_packets(&BETWEEN_FOLLOWERS);
+    within(34, "the link is named", async || named_links(&cluster, 1).await == [(2, 3)]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_result_ends_the_backoff_on_either_end_of_its_link() {
+    // The first two stall in replication, and the others on their way to the leader.
+    for (leader, caller, direction) in
+        [(1, 1, (1, 3)), (3, 3, (3, 1)), (1, 3, (3, 1)), (3, 1, (1, 3))]
+    {
+        let cluster = calm(leader).await;
+        cluster.drop_large_packets(&[direction]);
+        tokio::spawn(cluster.caller(caller).await.load(1, ms(0), 3000));
+        let case = format!("leader {leader}, caller {caller}");
+        within(5, &case, async || named_links(&cluster, 1).await == [(1, 3)]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leadership_does_not_move_to_a_link_that_only_passed_before_its_backoff() {
+    let cluster = calm(1).await;
+    let term = cluster.term();
+    cluster.drop_large_packets(&[FROM_LEADER, TO_LEADER, BETWEEN_FOLLOWERS].concat());
+    // Through a follower, because a leader whose own entries wait resigns without any probe.
+    tokio::spawn(cluster.caller(2).await.load(1, ms(0), 3000));
+    within(8, "all are named", async || named_links(&cluster, 1).await.len() == 3).await;
+    sleep(ms(5000)).await;
+    assert_eq!(cluster.term(), term);
+}

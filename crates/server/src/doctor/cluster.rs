@@ -11,8 +11,8 @@ use tenure_api::{ClusterStatus, Measurements, NodeRole};
 use tenure_storage::Survey;
 use tenure_transport::{Connection, DialError};
 
-use super::Finding;
 use super::ports::shake_hands;
+use super::{Finding, splits};
 use crate::common::access::Keys;
 use crate::common::http;
 use crate::common::shell::quoted;
@@ -40,6 +40,8 @@ pub(super) struct Cluster {
     /// The latest generation that a node is in. None if none has had a leader yet.
     pub(super) generation: Option<u64>,
     peers: Vec<Peer>,
+    /// The nodes of a second cluster. They are not among the peers, so that no advice leads there.
+    splits: Vec<Finding>,
     /// Whether the peers are from the settings, which may be out of date.
     is_guessed: bool,
     /// The HTTP addresses of the nodes that answer; this one is first.
@@ -99,6 +101,15 @@ impl Cluster {
                 dial_all(status.members.iter().map(|it| (Some(it.id), it.rpc.clone())).collect())
                     .await;
         }
+        let mut splits = Vec::new();
+        if let Some(own) = own {
+            let is_new = |rpc: &&String| peers.iter().all(|peer| peer.rpc != **rpc);
+            splits =
+                splits::search(keys, own, config.policy.expected_peers.iter().filter(is_new)).await;
+            let split = |peer: &Peer| splits::judge(own, peer.dialled.as_ref().ok()?, peer.id);
+            splits.extend(peers.iter().filter_map(split));
+            peers.retain(|peer| split(peer).is_none());
+        }
         let answering = http_of(own, &peers);
         let ready = join_all(answering.iter().map(|http| text_of(&client, http, "/readyz"))).await;
         let connections = own.into_iter().chain(peers.iter().flat_map(|peer| &peer.dialled));
@@ -110,6 +121,7 @@ impl Cluster {
             ready: own.and(ready.into_iter().next()).map(|ready| ready.map(drop)),
             status,
             peers,
+            splits,
             answering,
             client,
         }
@@ -135,6 +147,7 @@ impl Cluster {
 
     pub(super) async fn examine(&self, config: &Config) -> Vec<Finding> {
         let mut findings: Vec<_> = self.peers.iter().map(|peer| self.judge(peer)).collect();
+        findings.extend_from_slice(&self.splits);
         findings.extend(self.leader(config));
         findings.extend(self.health().await);
         findings.extend(self.backup(config).await);
@@ -199,6 +212,8 @@ impl Cluster {
         let mut statuses = join_all(asked).await.into_iter().flatten();
         let health = statuses.find_map(|it| serde_json::from_str::<Measurements>(&it).ok()?.health);
         let findings = health.unwrap_or_default().findings.into_iter();
+        let findings =
+            findings.filter(|it| self.splits.iter().all(|split| split.found != it.reason));
         findings.map(|found| Finding::warning(HEALTH, found.reason, found.advice)).collect()
     }
 

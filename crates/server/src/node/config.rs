@@ -272,6 +272,14 @@ impl Settings {
         ensure!(self.voters != Some(0), "voters must be 1 or more");
         let mut policy = Policy::default();
         policy.voters = self.voters.and_then(NonZeroU32::new);
+        policy.wait_for_voters = self.wait_for_voters();
+        let peers = self.expected_peers.iter().flat_map(|text| list(text));
+        policy.expected_peers =
+            peers.map(|peer| address("--expected-peers", peer)).collect::<Result<_, _>>()?;
+        if self.voters.is_none() {
+            ensure!(!policy.wait_for_voters, "wait_for_voters needs voters");
+            ensure!(policy.expected_peers.is_empty(), "expected_peers needs voters");
+        }
         policy.idle_tick = Duration::from_millis(self.idle_tick_ms());
         policy.max_result_sizes = result_sizes::read(&self.max_result_size)?;
         Ok(policy)
@@ -519,6 +527,9 @@ mod tests {
             "election_min_ms = 1000",
             "snapshot_entries = 0",
             "voters = 0",
+            "wait_for_voters = true",
+            "expected_peers = 'a:1'",
+            "voters = 3\nexpected_peers = 'a:1,b:port'",
             "ignore_successor = 'yes'",
             "request_timeout_ms = 0",
             "worker_threads = 2000",

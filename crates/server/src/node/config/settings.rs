@@ -60,6 +60,22 @@ settings! {
         /// also have this setting
         #[arg(value_name = "N")]
         voters: Option<u32>;
+        /// Grant no lease in a new cluster until it has all its --voters. Give all voters this
+        /// setting and the same --token-floor
+        #[arg(
+            value_name = "BOOL",
+            num_args = 0..=1,
+            require_equals = true,
+            default_missing_value = "true",
+            value_parser = input::switch
+        )]
+        #[serde(deserialize_with = "switch_in_file")]
+        wait_for_voters: Option<bool> = false;
+        /// RPC addresses to check for a second cluster with the same ID, while there are fewer than
+        /// --voters
+        #[arg(value_name = "HOST:PORT,..")]
+        #[serde(deserialize_with = "input::texts")]
+        expected_peers: Vec<String>;
         /// Cluster ID [default: a hash of the bootstrap list]
         #[arg(value_name = "ID")]
         cluster_id: Option<String>;

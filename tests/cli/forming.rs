@@ -1,0 +1,184 @@
+//! How a cluster forms from a founder and joining nodes, and what can go wrong meanwhile.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::process::Command;
+
+use tempfile::TempDir;
+use tenure_jepsen::cluster::{Ports, READY_WITHIN};
+use tenure_jepsen::process::{Process, output, tenure};
+use tenure_jepsen::{eventually, http};
+
+use crate::restore::{acquire, complete, token};
+use crate::status::pasted;
+
+/// Sites with one node each, which all want three voters.
+struct Sites {
+    running: BTreeMap<u16, Process>,
+    flags: BTreeMap<u16, String>,
+    waits: bool,
+    ports: Ports,
+    folder: TempDir,
+}
+
+impl Sites {
+    fn new(waits: bool) -> Self {
+        let (ports, folder) = (Ports::draw(), tempfile::tempdir().unwrap());
+        Self { running: BTreeMap::new(), flags: BTreeMap::new(), waits, ports, folder }
+    }
+
+    fn command(&self, verb: &str, site: u16) -> Command {
+        let (http, rpc) = (self.ports.http(site), self.ports.rpc(site));
+        let mut command =
+            tenure(&[verb, "--cluster-id=shop", "--voters=3", "--http", &http, "--rpc", &rpc]);
+        command
+            .args(self.flags[&site].split(' '))
+            .env("TENURE_REGION", ["eu", "eu", "us", "ap"][usize::from(site) - 1])
+            .env("TENURE_DATA_DIR", self.folder.path().join(site.to_string()))
+            .env("TENURE_WAIT_FOR_VOTERS", self.waits.to_string())
+            .env("TENURE_EXPECTED_PEERS", [1, 2, 3].map(|it| self.ports.rpc(it)).join(","));
+        command
+    }
+
+    fn start(&mut self, site: u16, flags: String) {
+        self.flags.insert(site, flags);
+        self.restart(site);
+    }
+
+    fn restart(&mut self, site: u16) {
+        self.running.remove(&site);
+        let log = File::create(self.folder.path().join(format!("{site}.log"))).unwrap();
+        self.running.insert(site, Process::start(self.command("server", site).stderr(log)));
+    }
+
+    fn bootstrap_flag(&self, id: u16, site: u16) -> String {
+        format!("--bootstrap={id}={},{}", self.ports.http(site), self.ports.rpc(site))
+    }
+
+    fn found(&mut self, site: u16) {
+        self.start(site, format!("--id=1 {}", self.bootstrap_flag(1, site)));
+        self.responds(site, "/readyz");
+    }
+
+    fn join(&mut self, site: u16) {
+        self.start(site, format!("--id={site} --join={}", self.ports.http(1)));
+    }
+
+    fn wipe(&mut self, site: u16) {
+        self.running.remove(&site);
+        fs::remove_dir_all(self.folder.path().join(site.to_string())).unwrap();
+    }
+
+    fn responds(&self, site: u16, path: &str) -> String {
+        let get = || http::get(&self.ports.http(site), path).ok().filter(|it| it.status == 200);
+        String::from_utf8_lossy(&eventually(path, READY_WITHIN, get).body).into_owned()
+    }
+
+    fn logs(&self, site: u16, text: &str) {
+        let log = self.folder.path().join(format!("{site}.log"));
+        eventually(text, READY_WITHIN, || {
+            fs::read_to_string(&log).ok().filter(|it| it.contains(text))
+        });
+    }
+
+    /// Waits until the output of `cluster health` has this text.
+    fn health(&self, site: u16, text: &str) -> String {
+        eventually(text, READY_WITHIN, || {
+            let ended = output(&["cluster", "health", "--endpoints", &self.ports.http(site)]);
+            String::from_utf8(ended.stdout).ok().filter(|it| it.contains(text))
+        })
+    }
+
+    fn reports_split(&self, site: u16, other: u16) {
+        let address = self.ports.rpc(other);
+        let split =
+            format!("split cluster: a second cluster with the same ID responds at {address}");
+        self.logs(site, &split);
+        let health = self.health(site, &split);
+        assert!(
+            !health.contains("start more") && !health.contains("node 1 has been silent"),
+            "{health}"
+        );
+        let metrics = self.responds(site, "/metrics");
+        assert!((1..=2).any(|count| metrics.contains(&format!("tenure_split_peers {count}"))));
+        let doctor =
+            String::from_utf8(self.command("doctor", site).output().unwrap().stdout).unwrap();
+        let lines = Vec::from_iter(doctor.lines().filter(|line| line.contains(&address)));
+        assert!(
+            matches!(lines[..], [it] if it.contains("PROBLEM") && it.contains(&split)),
+            "{doctor}"
+        );
+    }
+}
+
+#[test]
+fn two_founders_that_wait_grant_nothing_until_their_split_is_undone() {
+    let mut sites = Sites::new(true);
+    sites.found(1);
+    sites.found(2);
+    for (site, other) in [(1, 2), (2, 1)] {
+        let refusal = acquire(&sites.ports.http(site), "paid").body();
+        let detail = refusal["detail"].as_str().unwrap_or_default();
+        assert!(detail.starts_with("the new cluster grants no lease until it has 3"), "{refusal}");
+        assert!(refusal["outcome"] == "refused" && refusal["retryable"] == true, "{refusal}");
+        sites.reports_split(site, other);
+    }
+    sites.wipe(2);
+    (2..=3).for_each(|site| sites.join(site));
+    assert!(sites.health(1, "healthy: node").contains("3 of 3 voters"));
+    assert_eq!(token(&acquire(&sites.ports.http(1), "paid")), 1);
+}
+
+#[test]
+fn a_founder_that_was_installed_again_is_reported_by_both_clusters_and_keeps_serving() {
+    let mut sites = Sites::new(false);
+    sites.found(1);
+    (2..=3).for_each(|site| sites.join(site));
+    sites.health(2, "3 of 3 voters");
+    let first = sites.ports.http(1);
+    assert_eq!(complete(&first, "paid", token(&acquire(&first, "paid"))).status, 200);
+    sites.running.clear();
+    sites.wipe(1);
+    sites.found(1);
+    (1..=3).for_each(|site| sites.restart(site));
+    sites.reports_split(1, 2);
+    sites.reports_split(2, 1);
+    assert_eq!(acquire(&sites.ports.http(2), "paid").body()["outcome"], "replay");
+    assert_eq!(acquire(&first, "other").body()["outcome"], "acquired");
+}
+
+#[test]
+fn a_join_through_a_node_without_members_waits_a_while_and_then_says_so() {
+    let mut sites = Sites::new(false);
+    let first = [1, 2].map(|id| sites.bootstrap_flag(id, id)).join(" ");
+    sites.start(1, format!("--id=1 {first}"));
+    sites.responds(1, "/livez");
+    sites.join(3);
+    sites.logs(3, "is not a member of a cluster yet");
+    assert_eq!(sites.running.remove(&3).unwrap().ends_within(READY_WITHIN).code(), Some(1));
+    let unready = http::get(&sites.ports.http(1), "/readyz").unwrap().body;
+    assert!(String::from_utf8_lossy(&unready).contains("has not joined a cluster yet"));
+
+    sites.restart(3);
+    sites.logs(3, "waiting for the node at --join");
+    sites.start(2, format!("--id=2 {first}"));
+    sites.responds(3, "/readyz");
+}
+
+#[test]
+fn health_names_the_commands_that_take_the_majority_from_one_region() {
+    let mut sites = Sites::new(false);
+    sites.found(1);
+    (2..=3).for_each(|site| sites.join(site));
+    sites.health(3, "3 of 3 voters");
+    sites.join(4);
+    let health = sites.health(3, "region eu has a majority (2 of 3 voters)");
+    let commands = health.rsplit('`').nth(1).unwrap().split(" && ");
+    for line in ["tenure cluster health --strict"].into_iter().chain(commands) {
+        eventually(line, READY_WITHIN, || {
+            let ended = pasted(&format!("{line} --endpoints {}", sites.ports.http(3))).output();
+            ended.ok().filter(|it| it.status.success())
+        });
+    }
+    assert!(!sites.health(3, "3 of 3 voters").contains("has a majority"));
+}
