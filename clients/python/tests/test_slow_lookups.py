@@ -94,6 +94,18 @@ async def test_a_loop_with_its_own_resolver(
     assert not (knows == "system" and own.called)
 
 
+@pytest.mark.anyio
+async def test_a_dns_outage_stays_out_of_the_loops_executor(
+    port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    system = mock.Mock(side_effect=[socket.gaierror(socket.EAI_AGAIN, "outage"), loopback(port)])
+    monkeypatch.setattr(socket, "getaddrinfo", system)
+    own = mock.AsyncMock(side_effect=UNKNOWN)
+    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", own)
+    assert await responds(AsyncClient, f"localhost:{port}")
+    own.assert_not_called()
+
+
 class Resolver:
     """The test moves the clock, and ends each lookup."""
 

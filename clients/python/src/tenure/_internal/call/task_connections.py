@@ -461,8 +461,9 @@ class Connections:
                 await asyncio.wait([woken], timeout=pause)
         try:
             return wait.addresses()
-        except socket.gaierror:
-            if _has_own_resolver(self._loop):
+        except socket.gaierror as error:
+            # In an outage, a loop that falls back to the system would hang in its executor.
+            if error.errno != socket.EAI_AGAIN and _has_own_resolver(self._loop):
                 # It may raise errors of its own, which must not end the call.
                 with contextlib.suppress(Exception):
                     if found := await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
