@@ -40,7 +40,9 @@ enum Sign {
     DemandsCertificate,
     /// A prompt response other than 200.
     NotReady,
-    /// The connection is accepted, and the response is late or missing.
+    /// A late response other than 200, from a voter that has just woken or a proxy that has retried.
+    LateNotReady,
+    /// The connection is accepted, and there is no response.
     Silent,
     /// The attempt to connect times out.
     Unreachable,
@@ -74,7 +76,7 @@ pub(super) async fn find(
         voters.map(|voter| async move { (voter, watch(voter).await) }).collect();
     while let Some((voter, sign)) = watches.next().await {
         match sign? {
-            Sign::NotReady | Sign::Unreachable | Sign::Closed => {}
+            Sign::NotReady | Sign::LateNotReady | Sign::Unreachable | Sign::Closed => {}
             Sign::Silent if silence_is_stopped => {}
             sign => return Ok(Some(Running(voter, sign))),
         }
@@ -113,7 +115,13 @@ impl Wait {
                 self.last_silence = Some(now);
                 (now >= PATIENCE).then_some(Sign::Silent)
             }
-            (Sign::NotReady, Some(last)) => (now >= PATIENCE.max(last + ELECTION)).then_some(sign),
+            (Sign::LateNotReady, None) => {
+                self.last_silence = Some(now);
+                None
+            }
+            (Sign::NotReady | Sign::LateNotReady, Some(last)) => {
+                (now >= PATIENCE.max(last + ELECTION)).then_some(sign)
+            }
             _ => Some(sign),
         }
     }
@@ -142,7 +150,8 @@ async fn readiness(address: &str, wrap: impl AsyncFnOnce(Socket) -> io::Result<S
         // A TLS port responds with 400 to plain HTTP.
         Ok(Ok(StatusCode::BAD_REQUEST) | Err(_)) => Sign::Closed,
         Ok(Ok(_)) if accepted.elapsed() < PROMPT => Sign::NotReady,
-        Ok(Ok(_)) | Err(_) => Sign::Silent,
+        Ok(Ok(_)) => Sign::LateNotReady,
+        Err(_) => Sign::Silent,
     }
 }
 
@@ -215,7 +224,7 @@ impl ServerCertVerifier for UnverifiedTls {
 
 #[cfg(test)]
 mod tests {
-    use super::Sign::{Closed, NotReady, Ready, Silent, Unreachable};
+    use super::Sign::{Closed, LateNotReady, NotReady, Ready, Silent, Unreachable};
     use super::*;
 
     #[test]
@@ -225,6 +234,7 @@ mod tests {
             (0, Closed, Closed, 0),
             (0, Unreachable, Unreachable, 0),
             (0, NotReady, NotReady, 0),
+            (0, LateNotReady, LateNotReady, 30),
             (5, Ready, Ready, 5),
             (5, Closed, Closed, 5),
             (5, NotReady, NotReady, 30),
