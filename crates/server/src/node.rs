@@ -119,7 +119,7 @@ fn run_node(config: Config, security: Security, process: &Arc<ThisProcess>) -> a
     ended
 }
 
-fn log_filter(config: &Config) -> anyhow::Result<EnvFilter> {
+pub(crate) fn log_filter(config: &Config) -> anyhow::Result<EnvFilter> {
     EnvFilter::try_new(format!("{OPENRAFT},{}", config.log_level))
         .with_context(|| format!("log_level {:?} is not a valid filter", config.log_level))
 }

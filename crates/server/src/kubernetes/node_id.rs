@@ -8,16 +8,17 @@ use tenure_network::Security;
 
 use super::parse;
 use crate::node::join_mode::join_mode;
+use crate::node::log::Log;
 use crate::node::tls::reload_on_hangup;
-use crate::node::{config, identify};
+use crate::node::{config, identify, log_filter, trace};
 
 /// Returns once the leader has reserved an ID for this pod's addresses. The node then gets that ID.
 pub(super) async fn reserve() -> anyhow::Result<()> {
     let config = parse::<config::Args>([])?.resolve()?;
     let files = config.tls.clone().context("the node has no certificate")?;
     let tls = files.load(&files.cluster_id()?, &config.node)?;
-    let log = tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).finish();
-    tracing::subscriber::set_global_default(log)?;
+    let log = Log::start("log", std::io::stderr())?;
+    trace(log_filter(&config)?, config.log_format, &log);
     reload_on_hangup(Some((files, tls.clone())))?;
     let (cluster_id, mode) = join_mode(&config).await?;
     let security = Security::Secured { tls, first_admin: config.first_admin };
