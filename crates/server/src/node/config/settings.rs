@@ -55,6 +55,7 @@ settings! {
         /// Join a cluster as a learner, through any of these comma-separated members. Ignored if
         /// the node has a log
         #[arg(value_name = "URL")]
+        #[serde(deserialize_with = "list_in_file")]
         join: Option<String>;
         /// Target number of voters. Until it is reached, the leader promotes healthy learners that
         /// also have this setting
@@ -266,6 +267,10 @@ fn id_in_file<'de, D: Deserializer<'de>>(toml: D) -> Result<Option<GivenId>, D::
     input::or_text(toml, given_id)
 }
 
+fn list_in_file<'de, D: Deserializer<'de>>(toml: D) -> Result<Option<String>, D::Error> {
+    input::texts(toml).map(|items| (!items.is_empty()).then(|| items.join(",")))
+}
+
 fn switch_in_file<'de, D: Deserializer<'de>>(toml: D) -> Result<Option<bool>, D::Error> {
     input::or_text(toml, input::switch)
 }
@@ -362,6 +367,13 @@ mod tests {
         std::fs::write(&path, "\ncredential = 'tnr_a_b'\n").unwrap();
         let error = format!("{:#}", read(&path).map(drop).unwrap_err());
         assert!(error.contains("line 2") && !error.contains("tnr_a_b"), "{error}");
+    }
+
+    #[test]
+    fn join_can_be_an_array_like_any_other_list() {
+        let read = |text| toml::from_str::<Settings>(text).unwrap();
+        assert_eq!(read("join = ['a:1', 'b:1']"), read("join = 'a:1,b:1'"));
+        assert_eq!(read("join = []"), read(""));
     }
 
     #[test]
