@@ -123,8 +123,11 @@ fn two_founders_that_wait_grant_nothing_until_their_split_is_undone() {
         assert!(refusal["outcome"] == "refused" && refusal["retryable"] == true, "{refusal}");
         sites.reports_split(site, other);
     }
+    let unaware = format!("--wait-for-voters=false --expected-peers={}", sites.ports.rpc(1));
+    sites.start(3, format!("--id=3 --join={} {unaware}", sites.ports.http(1)));
+    assert!(sites.health(3, "split cluster").contains("grants no lease"));
     sites.wipe(2);
-    (2..=3).for_each(|site| sites.join(site));
+    sites.join(2);
     assert!(sites.health(1, "healthy: node").contains("3 of 3 voters"));
     assert_eq!(token(&acquire(&sites.ports.http(1), "paid")), 1);
 }
@@ -145,6 +148,14 @@ fn a_founder_that_was_installed_again_is_reported_by_both_clusters_and_keeps_ser
     sites.reports_split(2, 1);
     assert_eq!(acquire(&sites.ports.http(2), "paid").body()["outcome"], "replay");
     assert_eq!(acquire(&first, "other").body()["outcome"], "acquired");
+}
+
+#[test]
+fn an_http_port_among_the_expected_peers_is_logged() {
+    let mut sites = Sites::new(false);
+    let (first, http) = (sites.bootstrap_flag(1, 1), sites.ports.http(1));
+    sites.start(1, format!("--id=1 {first} --expected-peers={http}"));
+    sites.logs(1, "an expected peer is not an RPC port of this cluster");
 }
 
 #[test]
@@ -173,6 +184,9 @@ fn health_names_the_commands_that_take_the_majority_from_one_region() {
     sites.health(3, "3 of 3 voters");
     sites.join(4);
     let health = sites.health(3, "region eu has a majority (2 of 3 voters)");
+    sites.running.remove(&4);
+    assert!(!sites.health(3, "node 4 has been silent").contains("has a majority"));
+    sites.restart(4);
     let commands = health.rsplit('`').nth(1).unwrap().split(" && ");
     for line in ["tenure cluster health --strict"].into_iter().chain(commands) {
         eventually(line, READY_WITHIN, || {

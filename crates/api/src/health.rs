@@ -54,8 +54,8 @@ impl Finding {
             "split cluster: a second cluster with the same ID responds at {address}{instead} \
              (incarnation {other}, not {own})"
         );
-        let advice = "a key can run in both: stop one of them, and keep its data. See \"Undo a \
-            split\" in the manual";
+        let advice = "a key can run in both: stop one of them, and keep its data. This warning ends \
+            30 s later. See \"Undo a split\" in the manual";
         Self::new(member, reason, advice.to_owned())
     }
 }

@@ -4,7 +4,7 @@
 //! as a client: a peer's handshake would be refused, because two founders can have the same node ID.
 //! A client's handshake also stops no node. Only the operator knows which cluster to keep.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::board::Board;
 use crate::config::Policy;
 use crate::membership::enter;
+use crate::raft::net::WRONG_PEER;
 use crate::raft::send::PeerDialler;
 
 /// Election timeouts between two searches.
@@ -30,6 +31,8 @@ pub(crate) struct Splits {
     voters: usize,
     /// By RPC address. A silent one stays, and is dialled again: silence does not show that it is gone.
     found: Mutex<BTreeMap<String, Split>>,
+    /// The expected peers that were logged as being no RPC port of this cluster.
+    misconfigured: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Debug)]
@@ -50,6 +53,7 @@ impl Splits {
             expected_peers: policy.expected_peers.clone(),
             voters: policy.voters.map_or(0, |voters| voters.get() as usize),
             found: Mutex::default(),
+            misconfigured: Mutex::default(),
         }
     }
 
@@ -108,7 +112,16 @@ async fn check(
     member: Option<u64>,
 ) {
     let cluster_id = Some(identity.cluster_id.clone());
-    let Ok(connection) = enter::connect(net, &address, cluster_id, *timeout).await else { return };
+    let connection = match enter::connect(net, &address, cluster_id, *timeout).await {
+        Ok(connection) => connection,
+        Err(error) => {
+            let is_wrong = error.kind() == WRONG_PEER && splits.expected_peers.contains(&address);
+            if is_wrong && splits.misconfigured.lock().insert(address.clone()) {
+                tracing::warn!(address, %error, "an expected peer is not an RPC port of this cluster");
+            }
+            return;
+        }
+    };
     match connection.incarnation().filter(|other| *other != own) {
         Some(other) => {
             let finding = Finding::split(member, &address, own, other);

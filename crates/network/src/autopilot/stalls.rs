@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_api::ClusterStatus;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 /// Clones share their subscribers.
 #[derive(Debug, Clone)]
@@ -26,9 +26,9 @@ impl Stalls {
         self.reports.subscribe()
     }
 
-    /// Runs beside a request, and reports a stall unless it is dropped in time.
-    pub(crate) async fn watch_request(&self) -> Infallible {
-        sleep(self.limit).await;
+    /// Runs beside a request, and reports a stall unless it is dropped in time after its own wait.
+    pub(crate) async fn watch_request(&self, waits_until: Option<Instant>) -> Infallible {
+        sleep_until(waits_until.unwrap_or_else(Instant::now) + self.limit).await;
         self.reports.send_replace(());
         std::future::pending().await
     }

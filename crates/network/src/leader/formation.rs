@@ -33,7 +33,8 @@ impl Formation {
     }
 
     fn is_new(&self, state: &StateStore) -> bool {
-        state.last_token() <= self.token_floor
+        // Any other token is from a grant, also if the floor was raised since.
+        [0, self.token_floor].contains(&state.last_token())
             && state.founding().is_some_and(|founding| founding.incarnation.generation == 1)
     }
 }

@@ -172,7 +172,7 @@ fn not_found(address: &str, why: &str) -> io::Error {
 }
 
 /// The TLS library reports a failed handshake with this kind, too.
-const WRONG_PEER: io::ErrorKind = io::ErrorKind::InvalidData;
+pub(crate) const WRONG_PEER: io::ErrorKind = io::ErrorKind::InvalidData;
 
 /// The other side has responded, but not as the member that was dialled.
 pub(super) fn wrong_peer(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {

@@ -139,7 +139,7 @@ impl Router {
         let ask = with_remaining_wait(ask.clone(), deadlines.wait);
         tokio::select! {
             answered = self.forwarder.forward_admitted(leader, ask, admitted, deadlines.answer) => answered,
-            never = self.stalls.watch_request() => match never {},
+            never = self.stalls.watch_request(deadlines.wait) => match never {},
             // Only requests with a wait need this. All others end soon.
             () = self.replaced(leader), if deadlines.wait.is_some() => Err(Undecided::Unknown),
             () = self.stopping.cancelled(), if deadlines.wait.is_some() => Err(Undecided::Unknown),

@@ -63,6 +63,7 @@ async fn a_new_cluster_waits_for_its_voters_only_until_its_first_grant() {
         for id in [2, 3] {
             cluster.caller(1).await.ask(Ask::Change(Change::Remove { id })).await.unwrap();
         }
+        cluster.config.token_floor += 1000;
         cluster.forget_cache(1).await;
         cluster.caller(1).await.cycle(0).await.unwrap();
         assert!(has_splits(&cluster, 0).await);

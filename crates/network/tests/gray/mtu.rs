@@ -1,9 +1,11 @@
 //! Links that pass small packets and drop large ones.
 
+use tenure_api::frame::Ask;
 use tenure_network::Config;
+use tenure_state_machine::Command;
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, ms, within};
+use crate::cluster::{Cluster, acquire, ms, within};
 use crate::links::Link;
 use crate::{mbits, wan};
 
@@ -99,7 +101,12 @@ async fn calm(leader: u64) -> Cluster {
 async fn an_idle_cluster_probes_rarely_and_still_finds_a_broken_link() {
     let cluster = calm(1).await;
     let before = cluster.large_writes();
-    sleep(ms(60_000)).await;
+    // A request that waits on purpose has not stalled.
+    let (caller, held) = (cluster.caller(2).await, acquire("test", 90_000));
+    caller.command(Command::Acquire(held.clone())).await.unwrap();
+    for _ in 0..12 {
+        caller.ask(Ask::Wait { name: held.name.clone(), timeout_ms: 5000 }).await.unwrap();
+    }
     // Three links, each with a request and a response.
     let probes = (cluster.large_writes() - before) / 6;
     assert!((3..=4).contains(&probes), "{probes} probes per link and minute");

@@ -80,8 +80,9 @@ fn print(
         (read(answer).context(NO_STATUS)?.status, status::measurements(answer));
     let (full, warnings) = (&measured.storage_full, status::warnings(&status, &measured));
     let is_degraded = !warnings.is_empty();
-    // The cluster works as it was set up, so this does not make it degraded.
-    let placement = region_majority::warning(&status.members);
+    // The cluster works as it was set up, so this does not make it degraded. In a degraded cluster,
+    // the commands could remove a healthy voter and keep a dead one.
+    let placement = region_majority::warning(&status.members).filter(|_| !is_degraded);
     let leader = status.leader.as_ref().map(|leader| leader.id).filter(|_| is_confirmed);
     let (answering, all) = status::voters(&status);
     let (verdict, fault) = match leader {

@@ -41,6 +41,9 @@ fn merge(status: &mut Value, leaders: &Value) -> Option<()> {
         let known = status.as_object_mut()?.entry(FULL).or_insert(Value::Array(Vec::new()));
         known.as_array_mut()?.extend_from_slice(full);
     }
+    if has_formation_finding(leaders) && !has_formation_finding(status) {
+        status.as_object_mut()?.insert("health".to_owned(), leaders.get("health")?.clone());
+    }
     let silence = |member: &Value| member.get("silent_ms")?.as_u64();
     let seen = leaders.get("members")?.as_array()?;
     for member in status.get_mut("members")?.as_array_mut()? {
@@ -50,6 +53,14 @@ fn merge(status: &mut Value, leaders: &Value) -> Option<()> {
         }
     }
     Some(())
+}
+
+/// Whether a node reports a split, or waits for voters. A learner may lack the settings for either.
+fn has_formation_finding(status: &Value) -> bool {
+    let findings = status.pointer("/health/findings").and_then(Value::as_array);
+    let mut reasons = findings.into_iter().flatten().filter_map(|it| it.get("reason")?.as_str());
+    reasons
+        .any(|reason| reason.starts_with("split cluster") || reason.starts_with("the new cluster"))
 }
 
 #[cfg(test)]
