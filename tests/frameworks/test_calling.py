@@ -51,7 +51,7 @@ for (const key of keys) {
 }
 """
 PYTHON = """
-import requests, sys, types
+import sys, types
 for key in sys.argv[2:]:
     pauses = []
     time = types.SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append)

@@ -18,7 +18,7 @@ from tenure.fastapi import async_session_dependency
 timeouts = {"options": "-c lock_timeout=5s"}
 engine = create_async_engine("postgresql+psycopg://localhost/shop", connect_args=timeouts)
 Sessions = async_sessionmaker(engine, expire_on_commit=False)
-# If your own dependency committed after its yield, omit commit_on_return.
+# Omit commit_on_return unless every handler calls commit(). Otherwise their writes are lost.
 get_db = async_session_dependency(Sessions, commit_on_return=False)
 
 
