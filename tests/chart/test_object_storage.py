@@ -195,7 +195,6 @@ def test_a_drill_leaves_production_and_its_backups_alone(desk: Workstation) -> N
     assert "a drill must be a new release" in desk.hook(f"replicas=1,{as_drill}")
 
     (folder := desk.folder / "drill").mkdir()
-    (folder / "chart").symlink_to(desk.folder / "chart")
     with closing(Kubelet(desk.kubelet.api, "drill", folder)) as kubelet:
         desk.run(manual("Restore drill"))
         drill = Workstation(kubelet, folder)
