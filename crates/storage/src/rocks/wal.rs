@@ -200,7 +200,7 @@ impl Tail {
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         let at = usize::try_from(whole.broken - start).map_err(io::Error::other)?;
-        let written = bytes.iter().rposition(|byte| *byte != 0).map_or(at, |last| at.max(last + 1));
+        let written = at.max(length_before_zeros(&bytes));
         Ok(Self { whole, bytes, at, written, is_log })
     }
 
@@ -260,6 +260,14 @@ impl Tail {
     fn has_later_record(&self) -> bool {
         (self.at + 1..self.written).any(|at| is_record(&self.bytes, at, self.whole.sequence))
     }
+}
+
+/// The length without the trailing zeros. They can be megabytes, so it skips whole sectors first.
+fn length_before_zeros(mut bytes: &[u8]) -> usize {
+    while let Some(rest) = bytes.strip_suffix(&[0; SECTOR]) {
+        bytes = rest;
+    }
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 /// The intact records at the start of a file.

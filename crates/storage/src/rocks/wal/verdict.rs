@@ -1,7 +1,9 @@
 //! The table that tells a torn write from damage. [`super`] explains why it is sound.
 
+use std::collections::BTreeMap;
+
 /// What a file shows after its intact records. *The fragment* is the first broken one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sign {
     /// Only zeros follow the last intact record, or nothing does.
     Blank,
@@ -56,7 +58,10 @@ pub(super) const CASES: [(&[Sign], Verdict); 10] = {
 
 impl Verdict {
     pub(super) fn of(shows: impl Fn(Sign) -> bool) -> Self {
-        let case = CASES.iter().find(|(signs, _)| signs.iter().all(|sign| shows(*sign)));
+        // Several rows have a sign that takes a scan of the file.
+        let mut known = BTreeMap::new();
+        let mut is_present = |sign: &Sign| *known.entry(*sign).or_insert_with(|| shows(*sign));
+        let case = CASES.iter().find(|(signs, _)| signs.iter().all(&mut is_present));
         case.map_or(Self::LeftToRocksDb, |(_, verdict)| *verdict)
     }
 }
