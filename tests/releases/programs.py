@@ -47,7 +47,7 @@ class Tree:
         elif (folder / "tsconfig.json").exists():
             package = typescript.built(RELEASE) if self.released else typescript.PACKAGE
             typescript.install_into(folder, package)
-            output(typescript.TSC, *["--noCheck"] * self.released, cwd=folder)
+            output(typescript.FAST_TSC, *["--noCheck"] * self.released, cwd=folder)
         elif (folder / "pom.xml").exists():
             class_path = (ROOT / program / "target/classpath.txt").read_text()
             if self.released:

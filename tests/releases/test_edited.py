@@ -66,7 +66,7 @@ def run_typescript(tree: Path, selection: Selection) -> None:
     output("node", "scripts/build.js", cwd=client)
     drop_unused_imports = ["--verbatimModuleSyntax", "false"]
     flags = ["--noCheck", *drop_unused_imports, "--project", "tsconfig.tests.json"]
-    output(typescript.TSC, *flags, cwd=client)
+    output(typescript.FAST_TSC, *flags, cwd=client)
     files = [f"build/tests/{file.stem}.js" for file in selection]
     flags = ["--test", "--test-reporter=spec", "--test-force-exit"]
     output(DATABASES, "node", *flags, *files, cwd=client)

@@ -12,6 +12,7 @@ from checkouts import ROOT, cached, output, source_of
 
 PACKAGE = ROOT / "clients/typescript"
 TSC = PACKAGE / "node_modules/.bin/tsc"
+FAST_TSC = PACKAGE / "scripts/tsc"
 # The private modules that released tests import, and where they are now. Paths are below src.
 MOVED = {
     "clock": "call/clock",
