@@ -31,8 +31,8 @@
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <spring-boot.version>4.2.0</spring-boot.version>
     <shedlock.version>7.9.0</shedlock.version>
-    <!-- A test's JVM does not live long enough for the optimizing compiler to pay off. -->
-    <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto</argLine>
+    <!-- A test's JVM does not live long enough for the optimizing compiler to pay off, and mostly loads classes. -->
+    <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote -XX:MetaspaceSize=256m</argLine>
   </properties>
 
   <dependencyManagement>
