@@ -94,10 +94,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
             kept.append(item)
             (skipped if is_skipped(item) else played).add(same)
     if IS_SHORT:
-        kept = [item for item in kept if not is_skipped(item)]
+        # An excuse is by design. Any other skip stays, so that it is reported.
+        kept = [item for item in kept if not getattr(trial_of(item), "excuse", None)]
     if IS_SHORT and listing:
-        chosen = sample({item.nodeid: traits_of(item) for item in kept})
-        kept = [item for item in kept if item.nodeid in chosen]
+        chosen = sample({item.nodeid: traits_of(item) for item in kept if not is_skipped(item)})
+        kept = [item for item in kept if item.nodeid in chosen or is_skipped(item)]
     items[:] = sorted(kept, key=cluster_of)
     if listing:
         # Each worker writes the same list.
