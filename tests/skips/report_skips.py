@@ -34,6 +34,9 @@ def report_skip(name: str, reason: str) -> None:
     line = " ".join(f"{name}: {reason}".split())
     if any(re.fullmatch(pattern, line) for pattern in BY_DESIGN):
         return
+    # The caller has deselected all applications of this test.
+    if os.environ.get("TENURE_APPS") and reason.startswith("got empty parameter set"):
+        return
     print(f"skipped: {line}")
     if path := os.environ.get("TENURE_TEST_SKIPS"):
         with open(path, "ab", buffering=0) as file:
