@@ -17,6 +17,7 @@ import pytest
 from cluster import PATIENCE, wait_for
 from conftest import PACKAGE
 from tenure import RecordComplete
+from tenure._internal.call import signal_mask
 from tenure.testing import Cluster
 from test_exits import environment, node  # noqa: F401 - a fixture
 
@@ -116,3 +117,32 @@ def test_a_worker_that_may_not_record_later_waits(
     node.steal("s", key, "complete")
     with serving(server, uwsgi, node, tmp_path) as (_, port):
         assert not has_returned_early(port, key)
+
+
+def blocked_signals(process: str) -> list[set[int]]:
+    """Those of each thread, the main thread first. Empty if a thread has just ended."""
+    threads = sorted(Path(f"/proc/{process}/task").iterdir(), key=lambda it: it.name != process)
+    try:
+        masks = [(it / "status").read_text().partition("SigBlk:")[2].split()[0] for it in threads]
+    except OSError:
+        return []
+    return [{it for it in signal.Signals if int(mask, 16) >> (it - 1) & 1} for mask in masks]
+
+
+def test_only_the_main_thread_of_a_uwsgi_worker_receives_its_stop_signal(
+    uwsgi: list[str], node: Cluster, key: str, tmp_path: Path
+) -> None:
+    node.answer("no_leader", "complete", key=key, times=100_000)
+    with serving(UWSGI, uwsgi, node, tmp_path) as (_, port):
+        assert has_returned_early(port, key)
+        log = tmp_path / "log"
+        wait_for(lambda: "worker 1 (pid: " in log.read_text(), "the master logs its worker")
+        worker = log.read_text().partition("worker 1 (pid: ")[2].partition(",")[0]
+        # libc blocks all signals while a thread starts.
+        expected = [set(), {signal.SIGHUP, signal.SIGINT, signal.SIGTERM}]
+        wait_for(lambda: blocked_signals(worker) == expected, "the client's thread blocks them")
+
+
+def test_without_uwsgi_a_subprocess_of_the_clients_thread_inherits_no_blocked_signal() -> None:
+    with signal_mask.for_new_thread():
+        assert not signal.pthread_sigmask(signal.SIG_BLOCK, ())

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any, Callable
 
 from tenure import clock
-from tenure._internal.call import unpatched
+from tenure._internal.call import signal_mask, unpatched
 
 RETRY_SECONDS = 2.0
 """A lookup that has run for this long may be stuck, so another one starts."""
@@ -75,7 +75,8 @@ class _Name:
         # Not threading.Thread, which an application's tests may have mocked.
         start = unpatched.start_thread if self._is_native else _thread.start_new_thread
         try:
-            start(self._run, call)
+            with signal_mask.for_new_thread():
+                start(self._run, call)
         except RuntimeError:
             return False
         return True

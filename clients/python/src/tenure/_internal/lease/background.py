@@ -23,7 +23,7 @@ from collections.abc import Coroutine, Iterator, MutableMapping, Sized
 from typing import Any, Callable
 
 from tenure import clock
-from tenure._internal.call import unpatched
+from tenure._internal.call import signal_mask, unpatched
 from tenure._internal.call.dial import probe_leader
 from tenure._internal.call.route import Address
 from tenure._internal.call.steps import Call, Pause
@@ -324,8 +324,9 @@ class _ProcessWork:
     def _use(self) -> None:
         self.is_used = True
         if not self.runs:
-            unpatched.start_thread(self._run, ())
-            self.runs = True
+            with signal_mask.for_new_thread():
+                unpatched.start_thread(self._run, ())
+                self.runs = True
 
     def wake(self) -> None:
         self._call(self._wake)
