@@ -9,7 +9,7 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from pathlib import Path
 
@@ -105,17 +105,22 @@ def measure(command: list[str], near: Node) -> list[str]:
 
 
 def measure_early_return(command: list[str], near: Node) -> list[str]:
-    """First attempts at a fixed rate, without and with `return_early`, in turns of a second."""
-    calls: dict[bool, list[Future[float]]] = {False: [], True: []}
+    """First attempts without and with `return_early`, and duplicates, in turns of a second."""
+    calls: list[list[Future[float]]] = [[], [], []]
     with started(command, near) as driver:
-        driver.once(uuid.uuid4().hex).result(DEADLINE)
-        for number in paced(2 * (1 + ROUNDS)):
-            is_early = number // RATE % 2 == 1
-            calls[is_early].append(driver.once(uuid.uuid4().hex, return_early=is_early))
+        completed = uuid.uuid4().hex
+        driver.once(completed).result(DEADLINE)
+        kinds: list[Callable[[], Future[float]]] = [
+            lambda: driver.once(uuid.uuid4().hex, return_early=False),
+            lambda: driver.once(uuid.uuid4().hex, return_early=True),
+            lambda: driver.once(completed, "replayed"),
+        ]
+        for number in paced(len(kinds) * (1 + ROUNDS)):
+            turn = number // RATE % len(kinds)
+            calls[turn].append(kinds[turn]())
         # Connections open in the first round.
-        default, early = (
-            quantile([call.result(DEADLINE) for call in group][RATE:], 0.5)
-            for group in calls.values()
+        default, early, duplicate = (
+            quantile([call.result(DEADLINE) for call in group][RATE:], 0.5) for group in calls
         )
         driver.step("ok", do="close").result(DEADLINE)
-    return [f"{default * 1000:.2f}", f"{early * 1000:.2f}", f"{early / default:.2f}"]
+    return [f"{it:.2f}" for it in (default * 1000, early * 1000, early / default, duplicate * 1000)]

@@ -268,8 +268,8 @@ class Parts:
 
     def early(self) -> None:
         """`once` of each client with and without `return_early`, far away and in one region"""
-        far, columns = self.three[-1], ["default", "return early", "ratio"]
-        title = f"p50 in ms of {callers.RATE} first attempts per second"
+        far, columns = self.three[-1], ["default", "return early", "ratio", "duplicate"]
+        title = f"p50 in ms of {callers.RATE} calls per second"
         header(f"{title} from {far}; the leader is in {self.leader}", columns)
         with Tenure(self.tenure, self.links(), self.three) as tenure:
             ready(tenure, far)
