@@ -104,10 +104,11 @@ def cut_off(is_local: Callable[[], bool], links: Links, far: str) -> float:
     return last - began
 
 
-def without_leader(tenure: Tenure, links: Links, region: str) -> str:
-    """Seconds from the loss of the leader's region until a write and a read have succeeded."""
+def without_leader(tenure: Tenure, links: Links, region: str) -> list[str]:
+    """Seconds and elections from the loss of the leader until a write and a read have succeeded."""
     # The profile auto measures meanwhile.
     time.sleep(3)
+    term = tenure.near[region].ask("/v1/cluster")["term"]
     links.cut.add(tenure.leader.region)
 
     def serves() -> bool:
@@ -121,9 +122,10 @@ def without_leader(tenure: Tenure, links: Links, region: str) -> str:
         return bool(tenure.near[region].ask("/v1/scopes/wan/keys/none")["code"] == "absent")
 
     try:
-        return f"{until('another region serves', serves, 15):.1f}"
+        seconds = f"{until('another region serves', serves, 60):.1f}"
     except TimeoutError:
-        return "over 15"
+        seconds = "over 60"
+    return [seconds, str(tenure.near[region].ask("/v1/cluster")["term"] - term)]
 
 
 def bench(tenure: Tenure, region: str, *flags: str) -> Any:
@@ -281,11 +283,11 @@ class Parts:
 
     def failover(self) -> None:
         """the time without service after the loss of the leader's region"""
-        header("profile", [f"seconds without service after the loss of {self.leader}"])
+        header("profile", [f"seconds without service after the loss of {self.leader}", "elections"])
         for profile in ("wan", "auto"):
             links = self.links()
             with Tenure(self.tenure, links, self.three, profile) as tenure:
-                row(profile, [without_leader(tenure, links, self.three[1])])
+                row(profile, without_leader(tenure, links, self.three[1]))
 
 
 PARTS = {
