@@ -126,13 +126,7 @@ fn a_running_client_follows_a_failover_to_the_standby_and_the_move_back() {
             results.lock().iter().map(|it| it.1).filter(|ran| *ran > since).min()
         })
     };
-    let replicated =
-        eventually("some load", SOON, || Some(results.lock().len()).filter(|it| *it >= 500));
-    let index = (1..=3).map(|id| status(&machines, id)["last_index"].as_u64()).max().unwrap();
-    eventually("the standby has those results", SOON, || {
-        (status(&machines, 4)["applied_index"].as_u64() >= index).then_some(())
-    });
-    assert_eq!(status(&machines, 4)["role"], "learner");
+    first_grant_after(Instant::now());
 
     let failover = blocks(&page, "## Fail over")[0].replace("--yes", "--yes --hold 0s");
     let until_recover: String = failover.split_inclusive('\n').take(4).collect();
@@ -140,6 +134,15 @@ fn a_running_client_follows_a_failover_to_the_standby_and_the_move_back() {
     assert!(refused.contains("the old cluster is still serving"), "{refused}");
     at_second_site("ssh 10.0.0.4 systemctl start tenure");
     await_members(&machines, 4, 4);
+
+    // After the restart, so that the printed loss does not include its backlog.
+    let replicated =
+        eventually("some load", SOON, || Some(results.lock().len()).filter(|it| *it >= 500));
+    let index = (1..=3).map(|id| status(&machines, id)["last_index"].as_u64()).max().unwrap();
+    eventually("the standby has those results", SOON, || {
+        (status(&machines, 4)["applied_index"].as_u64() >= index).then_some(())
+    });
+    assert_eq!(status(&machines, 4)["role"], "learner");
 
     // Without its settings, a node's service does not start it again.
     machines.run("rm ../10.0.0.[123]/node-*/tenure.toml");
