@@ -189,6 +189,19 @@ def test_typescript(run, tmp_path, source):
 
 
 @slow
+def test_typescript_inside_an_application_leaves_its_compiler(run, tmp_path):
+    """npm also installs the development dependencies of such a folder, beside the application's."""
+    run("git", "clone", "--quiet", ROOT, "clone")
+    shutil.copytree(tmp_path / "clone/clients/typescript", tmp_path / "vendor/tenure")
+    (tmp_path / "package.json").write_text('{"devDependencies": {"typescript": "5.9.3"}}')
+    run("npm", "install", "--silent")
+    run("npm", "install", "--silent", "./vendor/tenure")
+    assert run("node_modules/.bin/tsc", "--version") == "Version 5.9.3\n"
+    (tmp_path / "main.mjs").write_text(JAVASCRIPT)
+    assert run("node", "main.mjs", "vendored") == ONCE
+
+
+@slow
 @pytest.mark.parametrize("source", ["folder", "git"])
 def test_go(run, tmp_path, source):
     """Runs the commands of the manual. For its git URL, git is sent to this checkout."""
