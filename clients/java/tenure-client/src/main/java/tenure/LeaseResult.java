@@ -170,7 +170,7 @@ final class LeaseResult {
 
   private void joinIfAsked() {
     if (Boolean.TRUE.equals(options.join)) {
-      holding.steps.joinTransaction();
+      holding.steps.joinTransaction(holding.name.scope());
     } else if (options.join == null
         && !holding.steps.isUsed()
         && TransactionProvider.INSTALLED.isInRequest()) {

@@ -68,9 +68,9 @@ final class ReceiptSteps {
   }
 
   /** Makes the record wait for this thread's transaction, if it has one. */
-  void joinTransaction() {
+  void joinTransaction(String scope) {
     if (TransactionProvider.INSTALLED.whenEnded(
-        isCommitted -> set(JOINED_STEP, afterCaller(isCommitted)))) {
+        scope, isCommitted -> set(JOINED_STEP, afterCaller(isCommitted)))) {
       set(JOINED_STEP, Progress.PENDING);
     }
   }

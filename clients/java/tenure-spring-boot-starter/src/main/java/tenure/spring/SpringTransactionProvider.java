@@ -5,9 +5,9 @@ import java.util.function.Consumer;
 import javax.sql.DataSource;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import tenure.internal.spring.AmbientTransaction;
+import tenure.internal.spring.JoinedAction;
 import tenure.internal.spring.Libraries;
 import tenure.internal.spring.ManagedDataSource;
-import tenure.internal.spring.TransactionEnd;
 import tenure.internal.spring.TransactionGuard;
 import tenure.internal.sql.JdbcTransaction;
 import tenure.internal.sql.Transaction;
@@ -44,13 +44,18 @@ public final class SpringTransactionProvider implements TransactionProvider {
     return Libraries.HAS_JDBC && TransactionGuard.isInRequest();
   }
 
-  @Override
+  /** Internal: as {@link #whenEnded(String, Consumer)}, without a scope for the log. */
   public boolean whenEnded(Consumer<Boolean> report) {
+    return whenEnded("once", report);
+  }
+
+  @Override
+  public boolean whenEnded(String scope, Consumer<Boolean> report) {
     boolean isActive =
         TransactionSynchronizationManager.isActualTransactionActive()
             && TransactionSynchronizationManager.isSynchronizationActive();
     if (isActive) {
-      TransactionSynchronizationManager.registerSynchronization(new TransactionEnd(report));
+      TransactionSynchronizationManager.registerSynchronization(new JoinedAction(scope, report));
     }
     return isActive;
   }

@@ -22,6 +22,7 @@ import tenure.ResultTooLargeException;
 import tenure.TenureException;
 import tenure.UnsureException;
 import tenure.internal.spring.AmbientTransaction;
+import tenure.internal.spring.SilentRollback;
 
 /** A lease that is held until its transaction ends. Only the transaction's thread calls this. */
 final class Uncommitted implements TransactionSynchronization {
@@ -37,6 +38,7 @@ final class Uncommitted implements TransactionSynchronization {
   private final boolean hasReceipt;
   private final boolean hasFallback;
   private final boolean isStrict;
+  private final SilentRollback rollback;
 
   /** Those that were set after the method began. A rollback to any other undoes its work. */
   private final List<Object> laterSavepoints = new ArrayList<>();
@@ -56,6 +58,7 @@ final class Uncommitted implements TransactionSynchronization {
     hasReceipt = method.receipt != null;
     hasFallback = method.hasFallback;
     isStrict = method.hasStrictResults;
+    rollback = new SilentRollback(lease.name().scope());
   }
 
   static boolean isTransactionActive() {
@@ -178,6 +181,19 @@ final class Uncommitted implements TransactionSynchronization {
   }
 
   @Override
+  public void beforeCompletion() {
+    // A receipt is read back instead.
+    if (isCommitting && !hasReceipt && !isUndone) {
+      rollback.prepare();
+    }
+  }
+
+  @Override
+  public void afterCommit() {
+    isUndone |= rollback.hasHappened();
+  }
+
+  @Override
   public void afterCompletion(int status) {
     if (isRecorded) {
       return;
@@ -189,7 +205,7 @@ final class Uncommitted implements TransactionSynchronization {
       lease.end(hasReceipt ? Cause.CUT_OFF : Cause.UNSURE);
       return;
     }
-    boolean isCommitted = status == STATUS_COMMITTED && !isUndone;
+    boolean isCommitted = status == STATUS_COMMITTED && !isUndone && !rollback.hasHappened();
     // By default a checked exception commits. Then the method has failed, and yet had an effect.
     boolean mayHaveEffect = isCommitted || Thread.currentThread().isInterrupted();
     if (!result.isDone()) {

@@ -40,6 +40,19 @@ public class Purchases {
     return purchase;
   }
 
+  @Transactional
+  @Idempotent(scope = "placed", key = "#key")
+  public String place(String key, Runnable body) {
+    body.run();
+    return "placed";
+  }
+
+  @Idempotent(scope = "placed", key = "#key")
+  public String placeInCallers(String key, Runnable body) {
+    body.run();
+    return "placed";
+  }
+
   @Idempotent(scope = "early", key = "#key", receipt = true, returnEarly = true)
   public long addEarly(String key) {
     return add(key);

@@ -10,8 +10,8 @@ public final class Drivers {
 
   /** Whether the server has a transaction open, without a round trip. Empty for another driver. */
   public static Optional<Boolean> isInTransaction(Connection db) {
-    return get(db, "org.postgresql.core.BaseConnection", "getTransactionState")
-        .map(state -> !state.toString().equals("IDLE"))
+    return postgresqlState(db)
+        .map(state -> !state.equals("IDLE"))
         .or(
             () ->
                 get(db, "org.mariadb.jdbc.Connection", "getContext", "getServerStatus")
@@ -25,6 +25,16 @@ public final class Drivers {
                         "getServerSession",
                         "inTransactionOnServer")
                     .map(Boolean.TRUE::equals));
+  }
+
+  /** Whether PostgreSQL will turn the commit into a rollback, without a round trip. */
+  public static boolean hasFailed(Connection db) {
+    return postgresqlState(db).filter("FAILED"::equals).isPresent();
+  }
+
+  private static Optional<String> postgresqlState(Connection db) {
+    return get(db, "org.postgresql.core.BaseConnection", "getTransactionState")
+        .map(Object::toString);
   }
 
   private static Optional<Object> get(Connection db, String type, String... getters) {

@@ -33,7 +33,7 @@ public interface TransactionProvider {
   }
 
   /** Reports later, on this thread, whether its transaction has committed. False if it has none. */
-  default boolean whenEnded(Consumer<Boolean> report) {
+  default boolean whenEnded(String scope, Consumer<Boolean> report) {
     return false;
   }
 }

@@ -6,12 +6,12 @@ import java.util.function.Consumer;
 import org.springframework.transaction.support.TransactionSynchronization;
 
 /** Reports once whether the work that a transaction has done so far has committed. */
-public class TransactionEnd implements TransactionSynchronization {
+abstract class TransactionEnd implements TransactionSynchronization {
   private final List<Object> laterSavepoints = new ArrayList<>();
   private final Consumer<Boolean> listener;
   boolean isReported;
 
-  public TransactionEnd(Consumer<Boolean> listener) {
+  TransactionEnd(Consumer<Boolean> listener) {
     this.listener = listener;
   }
 
@@ -25,11 +25,6 @@ public class TransactionEnd implements TransactionSynchronization {
     if (!laterSavepoints.contains(savepoint)) {
       report(false);
     }
-  }
-
-  @Override
-  public void afterCompletion(int status) {
-    report(status == STATUS_COMMITTED);
   }
 
   final void report(boolean isCommitted) {

@@ -82,7 +82,8 @@ final class BatchRetries implements Runnable {
    * failure to handle, or null if the batch has now succeeded.
    */
   Exception identify(Exception thrown) {
-    return unnamedMismatch(thrown) == null ? thrown : invoke();
+    lacksCulprit = unnamedMismatch(thrown) != null;
+    return lacksCulprit && namesRecords ? invoke() : thrown;
   }
 
   /** Call it after the handler has given up, because any retry may still identify the record. */
@@ -111,15 +112,15 @@ final class BatchRetries implements Runnable {
       return null;
     } catch (RuntimeException thrown) {
       Throwable mismatch = unnamedMismatch(thrown);
-      ConsumerRecord<?, ?> record = mismatch == null ? null : culprit(calls, mismatch);
+      ConsumerRecord<?, ?> record =
+          mismatch != null && namesRecords ? culprit(calls, mismatch) : null;
       lacksCulprit = mismatch != null && record == null;
       return record == null ? thrown : new Named(thrown, mismatch, record);
     }
   }
 
-  private Throwable unnamedMismatch(Throwable thrown) {
-    return namesRecords
-            && Redelivery.causes(thrown).noneMatch(BatchListenerFailedException.class::isInstance)
+  private static Throwable unnamedMismatch(Throwable thrown) {
+    return Redelivery.causes(thrown).noneMatch(BatchListenerFailedException.class::isInstance)
         ? Redelivery.causes(thrown)
             .filter(FingerprintMismatchException.class::isInstance)
             .findFirst()

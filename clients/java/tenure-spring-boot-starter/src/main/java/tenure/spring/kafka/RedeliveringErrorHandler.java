@@ -8,7 +8,9 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.common.TopicPartition;
 import org.springframework.kafka.KafkaException;
+import org.springframework.kafka.listener.CommonDelegatingErrorHandler;
 import org.springframework.kafka.listener.CommonErrorHandler;
+import org.springframework.kafka.listener.CommonMixedErrorHandler;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.support.TopicPartitionOffset;
@@ -96,7 +98,12 @@ record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery
       remaining = handler.apply(failure, retries);
       failure = retries.takeWithheld();
     }
-    retries.logUnidentifiedMismatch();
+    // The application's own handler may do anything with the batch.
+    if (namesRecords
+        || others instanceof CommonDelegatingErrorHandler
+        || others instanceof CommonMixedErrorHandler) {
+      retries.logUnidentifiedMismatch();
+    }
     return remaining;
   }
 

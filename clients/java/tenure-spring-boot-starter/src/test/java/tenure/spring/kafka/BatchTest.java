@@ -29,6 +29,9 @@ import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.listener.BatchListenerFailedException;
 import org.springframework.kafka.listener.BatchMessageListener;
+import org.springframework.kafka.listener.CommonDelegatingErrorHandler;
+import org.springframework.kafka.listener.CommonErrorHandler;
+import org.springframework.kafka.listener.CommonMixedErrorHandler;
 import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.KafkaMessageListenerContainer;
@@ -70,6 +73,8 @@ final class BatchTest {
   private final DefaultErrorHandler handler =
       new DefaultErrorHandler(
           (record, error) -> recovered.add((String) record.value()), new FixedBackOff(0, RETRIES));
+
+  private CommonErrorHandler outerHandler = handler;
 
   @Autowired private Packer packer;
   @Autowired private Tenure client;
@@ -134,7 +139,7 @@ final class BatchTest {
     container =
         new KafkaMessageListenerContainer<>(
             new DefaultKafkaConsumerFactory<>(consuming), properties);
-    container.setCommonErrorHandler(handler);
+    container.setCommonErrorHandler(outerHandler);
     redelivery.applyTo(container);
     container.start();
   }
@@ -264,6 +269,25 @@ final class BatchTest {
     assertThat(output.getAll().lines().filter(line -> line.contains(topic + "-0@0..5")))
         .hasSize(isParsed ? 1 : 0)
         .allMatch(line -> line.contains("ERROR") && line.contains("BatchListenerFailedException"));
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"delegating", "delegating, not retried", "mixed"})
+  @ExtendWith(OutputCaptureExtension.class)
+  void theWholeBatchIsAlsoLoggedBehindAnotherHandler(String shape, CapturedOutput output) {
+    packer.pack(name("1").key(), "another order", () -> {});
+    outerHandler =
+        shape.equals("mixed")
+            ? new CommonMixedErrorHandler(handler, handler)
+            : new CommonDelegatingErrorHandler(handler);
+    if (shape.endsWith("not retried")) {
+      handler.addNotRetryableExceptions(FingerprintMismatchException.class);
+    }
+    listen(records -> records.forEach(this::pack));
+    until(() -> committed() == ALL.size());
+    assertThat(recovered).isEqualTo(ALL);
+    assertThat(deliveries).hasValue(shape.endsWith("not retried") ? 1 : 1 + RETRIES);
+    assertThat(output.getAll().lines().filter(line -> line.contains(topic + "-0@0..5"))).hasSize(1);
   }
 
   private void ship(ConsumerRecord<String, String> record) {
