@@ -15,7 +15,7 @@ from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.ending import Cause
 from tenure._internal.lease.hold import Holding
 from tenure._internal.lease.withdrawal import or_withdraw, withdraw
-from tenure._internal.receipts.request import open_request
+from tenure._internal.receipts.request import Join, open_request
 from tenure._internal.value.interrupts import is_interrupt
 from tenure.answers import InProgress, Payload, Replay
 from tenure.codec import decode
@@ -31,7 +31,7 @@ from tenure.errors import (
     ResultTooLarge,
     TenureError,
 )
-from tenure.once import Options, Ran, Replayed, Result, join_or_block, why
+from tenure.once import Options, Ran, Replayed, Result, begin_action, join_or_block, why
 
 T = TypeVar("T")
 
@@ -163,6 +163,8 @@ class Many:
         self._options = options
         self._as_one = as_one
         self._request = open_request()
+        self._join: Join | None = None
+        """Of the action that is running."""
         self._first: dict[str, Entry] = {}
         self._held: list[Entry] = []
         for entry in entries:
@@ -212,11 +214,13 @@ class Many:
         held = [entry for entry in window if entry.outcome is None]
         if self._as_one:
             if starting := [entry for entry in held if self._may_start(entry)]:
+                self._join = begin_action(self._options, self._request)
                 yield starting
             return
         yielded_at = clock.monotonic()
         for entry in held:
             if self._may_start(entry):
+                self._join = begin_action(self._options, self._request)
                 yield [entry]
             if entry.result is not None and entry is not held[-1]:
                 # The process may die in the next action.
@@ -250,7 +254,8 @@ class Many:
         """Notes the result of an action."""
         values = _spread(value, len(group)) if self._as_one else [value]
         for entry in group:
-            if (blocker := join_or_block(entry.holding, self._options.join, self._request)) is None:
+            blocker = join_or_block(entry.holding, self._options, self._request, self._join)
+            if blocker is None:
                 entry.holding.keep()
             else:
                 entry.outcome = _undone(blocker)

@@ -19,8 +19,8 @@ from tenure._internal.lease.ending import Cause, Ending, cause_of
 from tenure._internal.lease.hold import Holding
 from tenure._internal.lease.pending import complete_early
 from tenure._internal.lease.withdrawal import or_withdraw
-from tenure._internal.receipts.drivers import warn_in_django_transaction
-from tenure._internal.receipts.request import JOIN_STEP, OpenRequest, open_request
+from tenure._internal.receipts.drivers import in_django_transaction, warn_in_django_transaction
+from tenure._internal.receipts.request import Join, OpenRequest, open_request
 from tenure._internal.value.frozen import quick_init
 from tenure._internal.value.interrupts import is_interrupt
 from tenure._internal.value.shape import NAME_THE_TYPE
@@ -123,21 +123,32 @@ def why(error: BaseException, holding: Holding) -> Cause:
     return Cause.NOT_BEGUN if isinstance(error, NotBegun) else cause_of(error, holding)
 
 
+def begin_action(options: Options, request: OpenRequest | None) -> Join | None:
+    """Call it right before an action. Returns None unless the action will join a request."""
+    return request.begin_action() if options.join and request is not None else None
+
+
 def join_or_block(
-    holding: Holding, join: bool | None, request: OpenRequest | None
+    holding: Holding, options: Options, request: OpenRequest | None, join: Join | None
 ) -> Exception | None:
     """As :func:`.joining.defer_or_block`, for an action that may have begun in a request."""
-    if join and request is not None:
-        request.join(joining.open_ledger(holding), JOIN_STEP)
-    elif join is not False and holding.ledger is None:
-        if request is None:
-            warn_in_django_transaction(holding.scope)
-        else:
+    if join is not None:
+        join(joining.open_ledger(holding))
+    elif options.join is not False and holding.ledger is None:
+        if request is not None:
             holding.cluster.warn_once(
                 "an action has returned inside a request's transaction. If that rolls back, the "
                 "action's writes are lost and it does not run again. Pass join=True if it writes "
                 "through that transaction, and join=False if its effect is elsewhere"
             )
+        elif options.join and not in_django_transaction():
+            holding.cluster.warn_once(
+                "an action with join=True has no transaction to join, as in a request without an "
+                "idempotency key, so its result is stored at once. If its writes roll back, it "
+                "does not run again: make them under a receipt, in current_lease().transaction()"
+            )
+        else:
+            warn_in_django_transaction(holding.scope)
     return joining.defer_or_block(holding)
 
 
@@ -281,6 +292,7 @@ class Run:
         self._attempt = attempt
         self._options = options
         self._request = open_request()
+        self._join: Join | None = None
         self._began = clock.monotonic()
         self._followers: dict[Pause, None] = {}
         self.holding: Holding | None = None
@@ -317,6 +329,7 @@ class Run:
             answer.time.limit_hold(self._options.max_hold)
         answer.start()
         self._tell()
+        self._join = begin_action(self._options, self._request)
         return answer
 
     def acquire(self) -> Call[Holding | Replay]:
@@ -349,7 +362,8 @@ class Run:
     def record(self, value: object) -> Call[None]:
         """Records what the action has returned."""
         assert self.holding is not None
-        if (blocker := join_or_block(self.holding, self._options.join, self._request)) is not None:
+        blocker = join_or_block(self.holding, self._options, self._request, self._join)
+        if blocker is not None:
             yield from self.holding.end(Cause.CUT_OFF)
             raise blocker
         result = Result(self.holding, value, self._options)

@@ -22,6 +22,7 @@ from tenure._internal.receipts.dialects import is_write
 from tenure._internal.receipts.lifetime import after_response, current_task
 from tenure._internal.receipts.request import OpenRequest, handling
 from tenure._internal.receipts.uncommitted import Uncommitted
+from tenure._internal.receipts.unflushed import Unflushed
 from tenure.errors import ReceiptError
 from tenure.receipts import on_sqlalchemy
 from tenure.receipts.adapter import AsyncAdapter, Rows, T, awaited
@@ -44,6 +45,7 @@ class InThread(AsyncAdapter):
         self._sessions: list[Session] = []
         self._uncommitted: dict[Session, Uncommitted] = {}
         """Of the sessions in which only the handler's own commits count."""
+        self._unflushed: Unflushed | None = None
         self._has_ended = self._has_committed = False
         self._isolation: str | None = None
 
@@ -95,12 +97,13 @@ class InThread(AsyncAdapter):
     async def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
         handle = self._db if isinstance(self._db, Session) else tx
         self.handles.append(tx)
-        if isinstance(handle, Session):
-            self.join(handle)
         if (request := handling.get()) is not None:
+            self._unflushed = Unflushed(request, tx)
             event.listen(tx, "before_cursor_execute", functools.partial(_check_thread, request))
             if isinstance(handle, Session):
                 request.clean_ups.append(functools.partial(_close, handle))
+        if isinstance(handle, Session):
+            self.join(handle)
         on_sqlalchemy.watch_savepoints(tx, handle)
         tx.commit = on_sqlalchemy.refuse_commit
         value = await awaited(body(handle))
@@ -148,6 +151,8 @@ class InThread(AsyncAdapter):
         vars(session).update(get_bind=bound, join_transaction_mode="create_savepoint")
         self._opened.enter_context(on_sqlalchemy.checking_isolation(session, self._isolation))
         event.listen(session, "after_commit", self._note_commit)
+        if self._unflushed is not None:
+            self._unflushed.watch(session)
         self._sessions.append(session)
         self.handles.append(session)
         return True

@@ -95,7 +95,8 @@ class Client(Settings):
     - ``record_within``: how long to retry storing a result in the background (5 minutes).
     - ``close_timeout``: how long closing waits for lock blocks and cleanup requests (3 seconds).
     - ``observer``: a callback that gets an :class:`Event` for metrics, but not from low-level calls
-      such as :meth:`acquire`. It may run in any thread, and must not block.
+      such as :meth:`acquire`. It may run in any thread, and must not block. Under uWSGI, a child
+      process that it starts can inherit a signal mask that blocks SIGHUP, SIGINT and SIGTERM.
     - ``ca`` (or TENURE_CA): the path of a PEM file with the certificates to trust.
     - ``credential`` (or TENURE_CREDENTIAL): a secret of the form ``tnr_ID_SECRET``.
       ``credential_file`` (or TENURE_CREDENTIAL_FILE) is the path of a file that contains it.
@@ -566,7 +567,8 @@ class Client(Settings):
           exists.
         - ``join``: for a call inside an HTTP request that a middleware runs in a SQL transaction.
           True stores the result only after that transaction commits, and False stores it at once.
-          The default stores it at once, and logs a warning.
+          The default stores it at once, and logs a warning. So does True where there is no such
+          transaction, as in a request without a key.
         - ``return_early``: returns before the result is stored, which saves the latency of one
           commit. A crash can then repeat an action whose caller saw success, and other clients can
           briefly see it in progress. A later failure is logged, and counted in

@@ -17,6 +17,7 @@ from sqlalchemy.orm import ORMExecuteState, Session
 from tenure._internal.receipts.lifetime import after_response
 from tenure._internal.receipts.request import OpenRequest, open_request
 from tenure._internal.receipts.uncommitted import Uncommitted, writes
+from tenure._internal.receipts.unflushed import Unflushed
 from tenure.errors import InvalidArgument, ReceiptError
 from tenure.receipts.on_sqlalchemy import require_level, watch_savepoints
 from tenure.receipts.sqlalchemy_2 import Connection
@@ -62,6 +63,7 @@ class JoinedSessions:
         """In the order of their savepoints."""
         self._uncommitted: dict[Session, Uncommitted] = {}
         """Of the sessions in which only the handler's own commits count."""
+        self._unflushed = Unflushed(request, self._connection)
         # Before nested receipts are confirmed, because a discard can undo them.
         request.before_commit.insert(0, self._end_savepoints)
         request.after_end.append(self._return_to_engine)
@@ -84,6 +86,7 @@ class JoinedSessions:
         event.listen(session, "after_begin", self._check_begin)
         event.listen(session, "after_commit", self._note_commit)
         self._sessions[session] = facade
+        self._unflushed.watch(session)
         if not commit_on_return:
             self._uncommitted[session] = Uncommitted(session)
         self._request.clean_ups.append(facade.close)

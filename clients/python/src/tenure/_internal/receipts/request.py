@@ -12,6 +12,9 @@ from tenure.receipts.adapter import Adapter, AsyncAdapter, CommitHook
 JOIN_STEP = "\x1fjoin"
 """The ledger's entry for an action that has joined the request. It has no row."""
 
+Join = Callable[[Ledger], None]
+"""Makes the lease of an action that has returned wait for the request's commit."""
+
 
 class OpenRequest:
     """Other leases can join it, so that they are completed only if the handler's work commits."""
@@ -31,10 +34,15 @@ class OpenRequest:
         """Whether ``session_dependency`` has rolled back, because the handler raised an error."""
         self.on_blocking_write: Callable[[], object] = bool
         """Called before a blocking session writes on the thread of the event loop."""
+        self.before_action: Callable[[], Join] | None = None
+        """Set if the request has sessions, in which an action can leave unflushed changes."""
         self.before_commit: list[Callable[[Any], Awaitable[None]]] = []
+        self.before_end: list[Callable[[], None]] = []
         self.after_end: list[Callable[[], None]] = []
         self.clean_ups: list[Callable[[], Awaitable[None]]] = []
         self._joined: list[tuple[Ledger, str]] = []
+        self._sent: list[Ledger] = []
+        """The joined actions, in the order in which their writes have reached the database."""
         self.has_committed: bool | None = None
         """None until the transaction has ended."""
 
@@ -42,26 +50,39 @@ class OpenRequest:
         """Whether ``db`` writes through this transaction."""
         return db is self.tx or db in self.sessions
 
-    def join(self, ledger: Ledger, step: str) -> None:
+    def begin_action(self) -> Join:
+        """Call it right before an action that will join the request."""
+        if self.before_action is None or self.has_committed is not None:
+            return lambda ledger: self.join(ledger, JOIN_STEP)
+        return self.before_action()
+
+    def join(self, ledger: Ledger, step: str, *, is_sent: bool = True) -> None:
         ledger.succeed(step, is_pending=True)
         self._joined.append((ledger, step))
+        # A receipt is confirmed by its row.
+        if is_sent and step == JOIN_STEP:
+            self.note_sent(ledger)
         if self.has_committed is not None:
             ledger.settle(step, self.has_committed)
         elif isinstance(self.adapter, Adapter) and self.adapter.in_transaction():
             self.adapter.watch(_SavepointWatch(ledger, step))
 
+    def note_sent(self, ledger: Ledger) -> None:
+        """The rollback of any savepoint that is open now undoes this joined action."""
+        self._sent.append(ledger)
+
     def savepoint(self) -> Callable[[], None]:
-        begun = len(self._joined)
+        begun = len(self._sent)
 
         def rolled_back() -> None:
-            for ledger, step in self._joined[begun:]:
-                # A receipt is confirmed by its row.
-                if step == JOIN_STEP:
-                    ledger.settle(step, False)
+            for ledger in self._sent[begun:]:
+                ledger.settle(JOIN_STEP, False)
 
         return rolled_back
 
     def end(self, *, has_committed: bool) -> None:
+        for hook in self.before_end:
+            hook()
         self.has_committed = has_committed
         for ledger, step in self._joined:
             ledger.settle(step, has_committed)

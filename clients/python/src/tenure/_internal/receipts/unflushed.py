@@ -1,0 +1,144 @@
+"""Follows the changes that a joined action leaves in a SQLAlchemy session without flushing them.
+
+They have no savepoint yet, so the request's connection does not see their rollback. Only
+SQLAlchemy's public attributes and events are used, and no SQL is sent.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from sqlalchemy import event, inspect
+from sqlalchemy.orm import InstanceState, Session, SessionTransaction
+
+from tenure._internal.receipts.dialects import is_write
+from tenure._internal.receipts.ledger import Ledger
+from tenure._internal.receipts.request import JOIN_STEP, Join, OpenRequest
+from tenure.receipts.sqlalchemy_2 import Connection
+
+MAX_COMPARED = 100
+"""With more unflushed entities, each joined action is assumed to have changed one. Comparing them
+all would make ``once_many`` quadratic."""
+
+Changes = dict[tuple[int, str, int], object]
+"""The ID of an entity, what has changed, and the ID of a value. Values are compared by identity,
+because ``==`` builds SQL for some. The dictionary holds them, so that their IDs stay unique."""
+
+
+@dataclass
+class _Action:
+    """What one action has left in one session."""
+
+    ledger: Ledger
+    changes: Changes | None
+    """None if the session has too many to compare."""
+    transaction: SessionTransaction | None
+    has_written: bool
+
+
+class Unflushed:
+    """The sessions on one request's connection."""
+
+    def __init__(self, request: OpenRequest, connection: Connection) -> None:
+        self._request = request
+        self._sessions: list[_Session] = []
+        self._statements = self._writes = 0
+        event.listen(connection, "before_cursor_execute", self._count)
+        request.before_action = self._before_action
+        request.before_end.append(self._give_up)
+
+    def watch(self, session: Session) -> None:
+        self._sessions.append(_Session(self._request, session))
+
+    def _count(self, _: object, __: object, sql: str, *___: object) -> None:
+        self._statements += 1
+        self._writes += is_write(sql)
+
+    def _before_action(self) -> Join:
+        before = [(watched, _changes(watched.session)) for watched in self._sessions]
+        statements, writes = self._statements, self._writes
+
+        def join(ledger: Ledger) -> None:
+            follows = [
+                watched.follow(ledger, earlier, has_written=self._writes > writes)
+                for watched, earlier in before
+            ]
+            # Until its flush, no savepoint can undo an action that has sent nothing.
+            is_sent = self._statements > statements or not any(follows)
+            self._request.join(ledger, JOIN_STEP, is_sent=is_sent)
+
+        return join
+
+    def _give_up(self) -> None:
+        for watched in self._sessions:
+            for action in watched.actions:
+                action.ledger.settle(JOIN_STEP, False)
+
+
+class _Session:
+    """The actions whose changes this session has not committed yet."""
+
+    def __init__(self, request: OpenRequest, session: Session) -> None:
+        self._request, self.session = request, session
+        self.actions: list[_Action] = []
+        self._unflushed: list[_Action] = []
+        self._has_committed = False
+        for name in ("after_flush", "after_commit", "after_transaction_end"):
+            event.listen(session, name, getattr(self, name))
+
+    def follow(self, ledger: Ledger, earlier: Changes | None, *, has_written: bool) -> bool:
+        """Returns whether the action that has just returned has left changes here."""
+        changes = _changes(self.session)
+        if changes is not None and earlier is not None:
+            changes = {key: value for key, value in changes.items() if key not in earlier}
+        if changes == {}:
+            return False
+        innermost = self.session.get_nested_transaction() or self.session.get_transaction()
+        action = _Action(ledger, changes, innermost, has_written)
+        self.actions.append(action)
+        self._unflushed.append(action)
+        return True
+
+    def after_flush(self, session: Session, _: object) -> None:
+        actions, self._unflushed = self._unflushed, []
+        flushed = set(map(id, _entities(session))) if actions else set()
+        for action in actions:
+            if action.changes is None or any(key[0] in flushed for key in action.changes):
+                action.has_written = True
+                self._request.note_sent(action.ledger)
+            else:
+                self._unflushed.append(action)
+
+    def after_commit(self, _: Session) -> None:
+        self._has_committed = True
+
+    def after_transaction_end(self, _: Session, ended: SessionTransaction) -> None:
+        has_committed, self._has_committed = self._has_committed, False
+        for action in self.actions:
+            if action.transaction is ended:
+                is_kept = has_committed and action.has_written
+                action.transaction = ended.parent if is_kept else None
+                if not is_kept:
+                    action.ledger.settle(JOIN_STEP, False)
+        self.actions = [it for it in self.actions if it.transaction is not None]
+
+
+def _entities(session: Session) -> list[object]:
+    return [*session.new, *session.dirty, *session.deleted]
+
+
+def _changes(session: Session) -> Changes | None:
+    """None if there are too many."""
+    entities = _entities(session)
+    if len(entities) > MAX_COMPARED:
+        return None
+    changes: Changes = {(id(it), "add", 0): it for it in session.new}
+    changes |= {(id(it), "delete", 0): it for it in session.deleted}
+    for entity in entities:
+        state: InstanceState[object] = inspect(entity, raiseerr=True)
+        for attribute in (*state.mapper.column_attrs, *state.mapper.relationships):
+            history = state.attrs[attribute.key].history
+            for sign, values in (("+", history.added), ("-", history.deleted)):
+                for value in values:
+                    changes[id(entity), sign + attribute.key, id(value)] = entity, value
+    return changes
