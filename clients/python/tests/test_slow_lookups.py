@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
+import time
 from collections.abc import Iterator
 from functools import partial
 from types import SimpleNamespace
@@ -16,6 +17,7 @@ import pytest
 from cluster import PATIENCE
 from tenure import Absent, AsyncClient, Client, testing
 from tenure._internal.call import dns
+from test_receipts import lease
 from test_timeouts import KINDS
 
 UNKNOWN = socket.gaierror(socket.EAI_NONAME, "unknown")
@@ -106,6 +108,22 @@ async def test_a_dns_outage_stays_out_of_the_loops_executor(
     own.assert_not_called()
 
 
+@pytest.mark.anyio
+async def test_heartbeats_use_the_answer_of_the_loops_resolver(
+    port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def outlast_the_lease() -> bool:
+        time.sleep(2)
+        return lease().lost.is_set()
+
+    monkeypatch.setattr(socket, "getaddrinfo", mock.Mock(side_effect=UNKNOWN))
+    own = mock.AsyncMock(return_value=loopback(port))
+    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", own)
+    async with AsyncClient(f"localhost:{port}", follow_leader=False, record_within=1) as client:
+        action = partial(asyncio.to_thread, outlast_the_lease)
+        assert (await client.once("s", "long", action, lease=1.5)).value is False
+
+
 class Resolver:
     """The test moves the clock, and ends each lookup."""
 
@@ -137,6 +155,20 @@ def resolver(monkeypatch: pytest.MonkeyPatch) -> Resolver:
 def test_a_name_gets_a_lookup_every_two_seconds_up_to_three(resolver: Resolver) -> None:
     for at, count in {0: 1, 1.9: 1, 2: 2, 3.9: 2, 4: 3, 60: 3}.items():
         assert (resolver.must_wait(at), len(resolver.started)) == (True, count)
+
+
+def test_all_names_share_two_extra_lookups(resolver: Resolver) -> None:
+    def look_up_five(at: float) -> int:
+        resolver.now = at
+        for number in range(5):
+            with lookups.join(f"node{number}.test", 1, bool) as wait:
+                assert wait.next_pause()
+        return len(resolver.started)
+
+    lookups = dns.Lookups(is_native=False)
+    assert [look_up_five(at) for at in (0, 2, 4, 60)] == [5, 7, 7, 7]
+    resolver.end(0, UNKNOWN)
+    assert look_up_five(62) == 8
 
 
 def test_an_unawaited_result_serves_once_and_only_while_it_is_fresh(resolver: Resolver) -> None:

@@ -8,7 +8,7 @@ import os
 import socket
 import ssl
 from dataclasses import dataclass, field
-from typing import Callable, Literal
+from typing import Any, Callable, Literal
 
 from tenure._internal.call.client import Limits
 from tenure._internal.call.credential import Watched
@@ -92,6 +92,8 @@ class Cluster:
 
     def __post_init__(self) -> None:
         self.liveness = Liveness(self)
+        self.loop_answers: dict[tuple[str, int], list[Any]] = {}
+        """Internal: the last addresses of each name that only an event loop's resolver knows."""
 
     @property
     def holder(self) -> str:

@@ -14,8 +14,9 @@ from tenure._internal.call import signal_mask, unpatched
 
 RETRY_SECONDS = 2.0
 """A lookup that has run for this long may be stuck, so another one starts."""
-LOOKUPS_PER_NAME = 3
-"""The maximum number of threads that a name can occupy."""
+EXTRA_LOOKUPS = 2
+"""The maximum number of such lookups over all names. Under gevent, they occupy a small pool of
+threads that the application's own lookups need too."""
 SPARE_SECONDS = 5.0
 """For how long a result that nobody awaited can serve the next dial."""
 
@@ -40,10 +41,10 @@ class Lookup:
 class _Name:
     """The lookups of one name, and the dials that wait for them."""
 
-    def __init__(self, host: str, port: int, *, is_native: bool) -> None:
-        self._host, self._port, self._is_native = host, port, is_native
-        self._lock = unpatched.RLock()
-        self._running: set[Lookup] = set()
+    def __init__(self, host: str, port: int, lookups: Lookups) -> None:
+        self._host, self._port, self._lookups = host, port, lookups
+        self._is_native = lookups.is_native
+        self.running: set[Lookup] = set()
         self._spare: list[tuple[float, list[Any]]] = []
         self.waits: set[Wait] = set()
 
@@ -56,12 +57,12 @@ class _Name:
 
     def look_up(self) -> set[Lookup]:
         """Starts a lookup if one is due. Returns those that are running, which is at least one."""
-        with self._lock:
-            new, running = Lookup(), self._running.copy()
+        with self._lookups.lock:
+            new, running = Lookup(), self.running.copy()
             has_recent = any(new.began - it.began < RETRY_SECONDS for it in running)
-            if has_recent or len(running) >= LOOKUPS_PER_NAME:
+            if has_recent or (running and self._lookups.extra() >= EXTRA_LOOKUPS):
                 return running
-            self._running.add(new)
+            self.running.add(new)
         avoids_greenlets = self._is_native and unpatched.is_green()
         call = new, unpatched.getaddrinfo if avoids_greenlets else socket.getaddrinfo
         if not self._start(call):
@@ -89,7 +90,7 @@ class _Name:
         except Exception as error:  # noqa: BLE001 - the callers get it
             lookup.error = error
         finally:
-            self._running.discard(lookup)
+            self.running.discard(lookup)
         waits = self.waits.copy()
         if found:
             self._spare = [] if waits else [(clock.monotonic(), found)]
@@ -140,13 +141,18 @@ class Lookups:
     may run no greenlets."""
 
     def __init__(self, *, is_native: bool) -> None:
-        self._is_native = is_native
+        self.is_native = is_native
+        self.lock = unpatched.RLock()
         self._names: dict[tuple[str, int], _Name] = {}
+
+    def extra(self) -> int:
+        """How many lookups are running besides one per name."""
+        return sum(max(0, len(name.running) - 1) for name in self._names.copy().values())
 
     @contextlib.contextmanager
     def join(self, host: str, port: int, wake: Callable[[], object]) -> Iterator[Wait]:
         """``wake`` is called, from any thread, when the wait is over."""
-        name = self._names.setdefault((host, port), _Name(host, port, is_native=self._is_native))
+        name = self._names.setdefault((host, port), _Name(host, port, self))
         wait = Wait(name, wake)
         try:
             name.waits.add(wait)

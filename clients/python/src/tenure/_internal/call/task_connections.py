@@ -149,6 +149,8 @@ class Connections:
         self._lanes = Lanes(cluster)
         self._pool: Pool[_Connection] = Pool()
         self._lookups = Lookups(is_native=True)
+        self._own_names: set[tuple[str, int]] = set()
+        """The names that only this loop's resolver has known."""
         self._requests: dict[Bundle, _Request] = {}
         self._left: set[Send] = set()
         """Sends in flight whose answers are unwanted."""
@@ -459,16 +461,24 @@ class Connections:
         with self._lookups.join(host, port, wake_up) as wait:
             while (pause := wait.next_pause()) is not None:
                 await asyncio.wait([woken], timeout=pause)
+        name, answers = (host, port), self._cluster.loop_answers
         try:
-            return wait.addresses()
+            found = wait.addresses()
         except socket.gaierror as error:
             # In an outage, a loop that falls back to the system would hang in its executor.
             if error.errno != socket.EAI_AGAIN and _has_own_resolver(self._loop):
                 # It may raise errors of its own, which must not end the call.
                 with contextlib.suppress(Exception):
                     if found := await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+                        self._own_names.add(name)
+                        answers[name] = found
                         return found
+            # Heartbeats cannot ask the application's loop, which an action may be blocking.
+            if name not in self._own_names and (last := answers.get(name)):
+                return last
             raise
+        answers.pop(name, None)
+        return found
 
     async def _connect(self, found: list[Any]) -> socket.socket:
         """Connects to the first result of ``getaddrinfo`` that accepts."""
