@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from scripted import Node
 from tenure import Client, RetryLater, clock
+from tenure._internal.call.http1 import Response
 
 if TYPE_CHECKING:
     from tenure.testing import Cluster
@@ -84,3 +86,17 @@ def test_a_closed_client_consumes_until_it_is_shut_down(client: Client) -> None:
     client.shutdown()
     with pytest.raises(RetryLater):
         client.consume("s", "b", print)
+
+
+@pytest.mark.usefixtures("few_tries")
+@pytest.mark.parametrize(("status", "warnings"), [(401, 1), (403, 1), (429, 1), (502, 0), (503, 0)])
+def test_a_gateways_refusal_is_logged_at_once_but_not_an_outage(
+    status: int, warnings: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    node = Node()
+    with node.client() as client:
+        client.consume("s", "a", print)
+        node.answers["/v1/acquire"] = lambda: Response(status, {}, b"<h1>No</h1>", True)
+        with pytest.raises(RetryLater):
+            client.consume("s", "b", print, wait=0)
+    assert caplog.text.count("a message in s is waiting") == warnings

@@ -234,7 +234,8 @@ class Consumption(WaitingCall):
 
     def _log_wait(self, cause: TenureError) -> None:
         waits, scope = self._manager.wait_log, self._name[0]
-        is_outage = isinstance(cause, (Unavailable, OutcomeUnknown)) and not cause._throttled
+        is_refused = cause._throttled or cause._is_denied
+        is_outage = isinstance(cause, (Unavailable, OutcomeUnknown)) and not is_refused
         is_urgent = not (is_outage or _is_held(cause))
         is_due = waits.is_due(
             scope, self._began, clock.monotonic(), LOG_INTERVAL, is_urgent=is_urgent

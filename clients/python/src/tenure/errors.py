@@ -25,6 +25,8 @@ class TenureError(Exception):
 
     _throttled: str | None = None
     """Why a node has throttled this caller: "rate_limit" or "unauthenticated"."""
+    _is_denied = False
+    """Whether a gateway has responded with 401, 403 or 429."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _restore, (type(self), self.args, self.__dict__)

@@ -172,6 +172,7 @@ def deliver(
     pause = poll = PAUSE_MIN
     defects = 0
     throttled: str | None = None
+    is_denied = False
     obstacles: dict[Address, str] = {}
     trace = traceparent()
     half = began + limits.timeout / 2
@@ -286,6 +287,7 @@ def deliver(
                 ):
                     # An answer without an outcome does not come from a node, but from a gateway or
                     # proxy.
+                    is_denied |= event.status in (401, 403, 429)
                     defects += code == "internal"
                     unsettled |= request.repeat is not Repeat.READ
                     route.leave(address)
@@ -325,7 +327,7 @@ def deliver(
     causes = causes or "the deadline had passed before the first send"
     refused = f"no node accepted the request in time: {causes}"
     error = OutcomeUnknown(causes) if unsettled else Unavailable(refused)
-    error._throttled = throttled
+    error._throttled, error._is_denied = throttled, is_denied
     raise error
 
 
