@@ -1,12 +1,15 @@
 """A Django project's ``wsgi.py``, with the plain middleware around the application.
 
 It knows the users of sessions, and of Django REST Framework's authenticators. Those run twice, so a
-credential that is valid only once, or that signs the body, needs ``tenure.django.middleware``.
+credential that is valid only once, or that signs the body, needs ``tenure.django.middleware``. So
+does a project with tenants, or with credentials in a header other than ``Authorization``.
 """
 
 from __future__ import annotations
 
+import functools
 import io
+import logging
 from collections.abc import Iterable
 from importlib.util import find_spec
 from typing import Any
@@ -33,13 +36,31 @@ def request_of(environ: Environ) -> WSGIRequest:
     return WSGIRequest({**environ, "wsgi.input": io.BytesIO(), "CONTENT_LENGTH": "0"})
 
 
+@functools.cache
+def warn_once() -> None:
+    logging.getLogger("tenure").warning(
+        "an authenticator or exception handler needs an attribute that MIDDLEWARE sets, so requests"
+        " with an Authorization header may not be deduplicated: use tenure.django.middleware",
+        exc_info=True,
+    )
+
+
 def user_of(environ: Environ) -> str | None:
     close_old_connections()
     request = request_of(environ)
     SessionMiddleware(site).process_request(request)
     request.user = get_user(request)
+    if not HAS_REST_FRAMEWORK:
+        return user(request)
+    from rest_framework.request import WrappedAttributeError
+
+    try:
+        found = drf_user(request)
+    except (AttributeError, WrappedAttributeError):
+        warn_once()
+        # The token may be another user's than the session's.
+        return None if "HTTP_AUTHORIZATION" in environ else user(request)
     # Without a valid credential, drf_user returns a response. The view will send its own.
-    found = drf_user(request) if HAS_REST_FRAMEWORK else None
     return found if isinstance(found, str) else user(request)
 
 

@@ -237,6 +237,13 @@ def test_django_with_tokens_cors_and_a_cart() -> None:
     assert (ran.returncode, "Ran 5 tests" in ran.stderr) == (0, True), ran.stderr
 
 
+def test_django_with_authentication_that_needs_middleware() -> None:
+    program = [sys.executable, str(Path(__file__).with_name("django_tenants.py"))]
+    environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src")}
+    ran = subprocess.run(program, env=environment, capture_output=True, text=True, check=False)
+    assert (ran.returncode, "Ran 2 tests" in ran.stderr) == (0, True), ran.stderr
+
+
 @on_postgresql
 def test_three_sends_find_a_mail_from_a_thread(site: Site) -> None:
     class Slow(threading.Thread):
