@@ -13,7 +13,7 @@ import type pg from "pg";
 import * as forExpress from "../src/express.js";
 import * as forFastify from "../src/fastify.js";
 import * as forHono from "../src/hono.js";
-import { type Client, newAttempt } from "../src/index.js";
+import { type Client, type Lease, newAttempt } from "../src/index.js";
 import { useDatabase } from "./database.js";
 import { Node, endingAt } from "./scripted.js";
 import { FRAMEWORKS, ask } from "./services.js";
@@ -85,6 +85,36 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
         assert.deepEqual([endingAt(node), warnings.length], [endings.join(), warned]);
       });
     }
+  });
+}
+
+for (const [join, hasReceipt, warned] of [
+  [true, false, 1],
+  [true, true, 0],
+  [false, false, 0],
+  [undefined, false, 0],
+] as const) {
+  const name = `join: ${String(join)} ${hasReceipt ? "with" : "without"} a receipt`;
+  test(`in requests without a key, ${name} logs ${String(warned)} warnings`, async (t) => {
+    const [node, { log, warnings }] = [new Node(), logged()];
+    const client = node.client({ log });
+    const action = async (lease: Lease) => (hasReceipt ? lease.transaction(pool, () => 1) : 1);
+    const service = await FRAMEWORKS.express(
+      new Node().client(),
+      async () => {
+        await client.once("s", newAttempt(), action, { join });
+        return { status: 500, body: "" };
+      },
+      { receipt: pool, optional: true },
+    );
+    t.after(() => service.close());
+    await ask(service, { keys: [] });
+    await ask(service, { keys: [] });
+    assert.equal(endingAt(node), "complete,complete");
+    assert.equal(
+      warnings.filter((it) => /no transaction to join.*receipt/.test(it)).length,
+      warned,
+    );
   });
 }
 

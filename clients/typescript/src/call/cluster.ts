@@ -110,6 +110,7 @@ export class Cluster {
   /** The requests that have run without a lease. */
   fallbacks = 0;
   hasWarnedOfJoin = false;
+  hasWarnedOfNothingToJoin = false;
   /** Set by `tenure/opentelemetry`. */
   telemetry: Telemetry | undefined;
   /** The action that the running code is part of. Only a lock or `returnEarly` starts to track it. */

@@ -85,6 +85,7 @@ export interface OnceOptions<T> extends LeaseOptions {
    * such as an email. If a callback has lost the request's async context, pass the value of
    * `transactionOf` instead of `true`. By default the result is stored immediately, and the client
    * warns once. An action whose receipt is in the request's transaction joins regardless.
+   * Without such a transaction, as in a request without a key, `true` only warns once.
    */
   readonly join?: boolean | object | undefined;
   /**
@@ -321,9 +322,7 @@ export class Run<T> implements WaitLimits {
     returnEarly = false,
   ): Promise<Payload | null> {
     const encoded = this.#encode(lease, value);
-    if (this.#outer !== undefined) {
-      this.#joinOrWarn(lease, this.#outer);
-    }
+    this.#joinOrWarn(lease);
     if (lease.joins !== undefined) {
       return this.#recordAfter(lease.joins, lease, encoded);
     }
@@ -336,10 +335,19 @@ export class Run<T> implements WaitLimits {
     return lease.completeEarly(encoded.payload, record).then(() => encoded.payload);
   }
 
-  #joinOrWarn(lease: Lease, outer: Joinable): void {
+  #joinOrWarn(lease: Lease): void {
     const { join } = this.#options;
-    if (join) {
-      lease.join(outer.join());
+    if (this.#outer === undefined) {
+      if (join && !lease.hasReceipt && !this.#cluster.hasWarnedOfNothingToJoin) {
+        this.#cluster.hasWarnedOfNothingToJoin = true;
+        this.#cluster.log.warn(
+          `${this.#scope}: once has join: true but no transaction to join, as in a request without ` +
+            "an idempotency key, so its result is stored immediately. If its writes roll back, it " +
+            "does not run again: make them under a receipt, in lease.transaction",
+        );
+      }
+    } else if (join) {
+      lease.join(this.#outer.join());
     } else if (join === undefined && !lease.hasReceipt && !this.#cluster.hasWarnedOfJoin) {
       this.#cluster.hasWarnedOfJoin = true;
       this.#cluster.log.warn(
