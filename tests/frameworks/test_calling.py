@@ -104,7 +104,9 @@ class Api:
     def _run(self, environ: Environ, start: Start) -> Iterable[bytes]:
         assert environ["wsgi.input"].read().replace(b" ", b"") == b'{"item":7}'
         self.runs.append(case := environ["HTTP_IDEMPOTENCY_KEY"].partition("-")[0])
-        start("409 Conflict" if case == "conflict" else "201 Created", [("Content-Length", "4")])
+        status = {"conflict": "409 Conflict", "accepted": "202 Accepted"}.get(case, "201 Created")
+        poll = [("Retry-After", "50")] if case == "accepted" else []
+        start(status, [("Content-Length", "4"), *poll])
         return [b"done"]
 
     def __call__(self, environ: Environ, start: Start) -> Iterable[bytes]:
@@ -139,10 +141,11 @@ def test_a_caller_retries_with_its_key(
         "cut": "201 done 5",
         "gateway": "201 done 5",
         "conflict": "409 done 0",
+        "accepted": "202 done 0",
         "outage": "outcome unknown 100",
     }
     command = [*command_of(caller, tmp_path), f"http://127.0.0.1:{server.server_port}/"]
     command += [f"{case}-{caller}" for case in expected]
     printed = subprocess.check_output(command, cwd=HERE / "callers", text=True, timeout=START_UP)
     assert dict(zip(expected, printed.splitlines())) == expected
-    assert api.runs == ["crash", "cut", "gateway", "conflict"]
+    assert api.runs == ["crash", "cut", "gateway", "conflict", "accepted"]

@@ -35,7 +35,7 @@ func Post(ctx context.Context, url, key string, order []byte) (status int, body 
 			body, err = io.ReadAll(response.Body)
 			_ = response.Body.Close()
 		}
-		if err == nil && response.StatusCode < 500 && after == "" {
+		if err == nil && (response.StatusCode < 400 || response.StatusCode < 500 && after == "") {
 			return response.StatusCode, body, nil
 		}
 
