@@ -396,8 +396,8 @@ fn the_scheduler_has_no_task_lock_clock_or_disk() {
 
 #[test]
 fn the_write_path_has_no_import_cycle() {
-    let order = "caller formation gate rates offers read_index schedule waiters propose load \
-                 service read admit decide batch waiting watching withdraw settle answer";
+    let order = "caller formation full_disk gate rates offers read_index schedule waiters propose \
+                 load service read admit decide batch waiting watching withdraw settle answer";
     let rank = |module: &str| order.split(' ').position(|known| known == module);
     for (path, source) in sources(&["network"]) {
         let Some(file) = path.strip_prefix("network/src/leader/") else { continue };

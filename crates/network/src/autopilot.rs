@@ -13,7 +13,6 @@ pub(crate) mod stalls;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -36,6 +35,7 @@ use crate::health::probed::ProbedLinks;
 use crate::health::space::Space;
 use crate::health::topology::Topology;
 use crate::health::{Observed, Verdict};
+use crate::leader::full_disk::FullDisk;
 use crate::membership::changes::Members;
 use crate::raft::roles::Roles;
 use crate::regions::probes::Measured;
@@ -54,7 +54,7 @@ pub(crate) struct Autopilot {
     pub(crate) measured: Arc<Measured>,
     pub(crate) roles: watch::Receiver<Roles>,
     /// Makes the leader refuse commands that take space.
-    pub(crate) disk_full: Arc<AtomicBool>,
+    pub(crate) disk_full: Arc<FullDisk>,
 }
 
 /// The commit index in earlier rounds of this leader.
@@ -132,7 +132,7 @@ impl Autopilot {
                 }
             }
             let own = board.report();
-            self.disk_full.store(own.is_full() || space.is_exhausted, Ordering::Relaxed);
+            self.disk_full.set(own.is_full() || space.is_exhausted);
             members.dialler.streams.pause(space.paused.clone());
             self.judge_quorum();
             members.proposer.set_cautious(board.suspects_network());

@@ -165,6 +165,10 @@ pub struct Policy {
     /// As the leader, it commits an empty entry after this time without another one, so that a restart
     /// loses no more cluster time than that. Zero, the default, keeps the log of an idle cluster still.
     pub idle_tick: Duration,
+    /// Lets leases and TTLs expire while nothing can commit. Otherwise cluster time runs at most
+    /// `idle_tick + election_max` past the last entry, if there are idle ticks, and the takeover of a
+    /// lease that has expired during a full disk waits for five seconds.
+    pub expire_in_outages: bool,
     /// As the leader, it stores the "not kept" mark in place of a result with more bytes than this. The
     /// exact scope applies, or else the longest prefix. A limit below 4 KiB counts as 4 KiB.
     pub max_result_sizes: BTreeMap<ScopePattern, u64>,
@@ -192,6 +196,13 @@ impl Config {
             Profile::Lan | Profile::Wan => self.election_max,
             Profile::Auto => self.election_max.max(LONGEST_AUTO_ELECTION),
         }
+    }
+
+    /// How far cluster time may run past the last applied stamp. Without idle ticks, a healthy cluster
+    /// would reach any limit.
+    pub(crate) fn time_cap(&self, policy: &Policy) -> Option<Duration> {
+        let has_cap = !policy.idle_tick.is_zero() && !policy.expire_in_outages;
+        has_cap.then(|| policy.idle_tick.saturating_add(self.election_max))
     }
 
     /// The configuration of openraft.

@@ -18,6 +18,7 @@ mod batch;
 pub(crate) mod caller;
 mod decide;
 pub(crate) mod formation;
+pub(crate) mod full_disk;
 pub(crate) mod gate;
 pub(crate) mod load;
 pub(crate) mod offers;

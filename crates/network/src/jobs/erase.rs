@@ -88,6 +88,7 @@ pub(crate) async fn run(
     request: &EraseRequest,
     deadline: Instant,
 ) -> Outcome<Reply> {
+    gate.check_deadline(request.not_after_ms)?;
     let eraser = Eraser { leader, gate, proposer: &members.proposer };
     // The entry for one record cannot say when the erase began.
     let began_earlier = request.from.is_some() && gate.state.version() >= EraseMany::SINCE;

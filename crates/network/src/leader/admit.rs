@@ -1,11 +1,12 @@
 //! What single, batched and waiting commands pass on their way to the log: the hold of a restored
-//! cluster, and the rates of quotas.
+//! cluster, the aftermath of an outage or a full disk, and the rates of quotas.
 
 use tenure_api::Refusal;
 use tenure_api::frame::Decided;
 use tenure_state_machine::{Answer, Blocker, Command, judge_acquire_all};
 use tokio::time::Instant;
 
+use super::gate::strict_deadline;
 use super::load::Seen;
 use super::rates::Charge;
 use super::read::{read_at, without_waiting};
@@ -13,11 +14,18 @@ use super::service::LeaderService;
 use crate::request::undecided::Outcome;
 
 impl LeaderService {
-    /// Refuses an acquire during a hold, or if a rate is used up. Rates apply to the records in
-    /// `charged`. Keep the charge until the command is decided.
-    pub(super) fn admit(&self, command: &Command, charged: &Seen) -> Outcome<Option<Charge>> {
+    /// Refuses a command that may not enter the log now. Rates apply only with `must_pay`. Keep the
+    /// charge until the command is decided.
+    pub(super) fn admit(
+        &self,
+        command: &Command,
+        seen: &Seen,
+        must_pay: bool,
+    ) -> Outcome<Option<Charge>> {
         self.gate.check_not_held(std::slice::from_ref(command))?;
-        self.rates.charge(&self.gate.state, command, charged.records())
+        self.gate.check_deadline(strict_deadline(command))?;
+        self.gate.check_takeover(command, seen.slice())?;
+        self.rates.charge(&self.gate.state, command, seen.records().filter(|_| must_pay))
     }
 
     /// Answers the duplicates among commands that a hold or a full disk keeps from the log, and gives

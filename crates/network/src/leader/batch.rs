@@ -15,6 +15,7 @@ use tenure_state_machine::Command;
 use tokio::time::Instant;
 
 use super::caller::within_quota;
+use super::load::Seen;
 use super::read::read_may_answer;
 use super::service::LeaderService;
 use crate::request::offer_recipient::MaybeOfferRecipient;
@@ -53,7 +54,7 @@ impl LeaderService {
                 read.insert(command.name());
             } else {
                 must_read_first |= !is_first && read.contains(&command.name());
-                match self.admit(command, &seen) {
+                match self.admit(command, &seen, true) {
                     Ok(charge) => charges.extend(charge),
                     Err(Undecided::Refused(refusal)) => *result = Some(Err(refusal)),
                     Err(undecided) => return Err(undecided),
@@ -162,7 +163,12 @@ impl LeaderService {
             if !self.is_current(&seen)? && !std::mem::replace(&mut has_ticked, true) {
                 seen = self.read_current(name, deadline).await?;
             }
-            *result = self.answer_by_read(command, &seen)?.map(Ok);
+            *result = match self.answer_by_read(command, &seen)? {
+                Some(decided) => Some(Ok(decided)),
+                None => {
+                    self.admit(command, &Seen::One(seen), false).err().map(|it| Err(it.refusal()))
+                }
+            };
         }
         Ok(())
     }

@@ -51,7 +51,7 @@ impl ReadIndexCaller for AwaitingReadIndex {
             };
             match read().transpose() {
                 Some(outcome) => leader.proposer.schedule.answer(proposal, outcome),
-                None => leader.submit(proposal, &Seen::Nothing),
+                None => leader.submit(proposal, seen, false),
             }
         });
     }
@@ -76,17 +76,17 @@ impl LeaderService {
                     .read_index
                     .request(Box::new(AwaitingReadIndex(Arc::clone(leader), proposal)));
             } else {
-                leader.submit(proposal, seen);
+                leader.submit(proposal, seen, true);
             }
         });
     }
 
-    /// Decides a command through the log, and waits for that. Rates apply to the records in `charged`.
+    /// Decides a command through the log, and waits for that. Rates apply only with `must_pay`.
     pub(super) async fn propose(
         self: &Arc<Self>,
         command: Command,
         precondition: Option<Precondition>,
-        charged: &Seen,
+        (seen, must_pay): (&Seen, bool),
         authority: Authority,
         deadline: Instant,
     ) -> Outcome<Decided> {
@@ -94,14 +94,15 @@ impl LeaderService {
             let (credential, request) = (authority.credential(), Request::new(caller));
             self.submit(
                 Proposal { commands: vec![command], credential, precondition, request },
-                charged,
+                seen,
+                must_pay,
             );
         };
         single(self.proposer.outcome(deadline, submit).await)
     }
 
-    fn submit(self: &Arc<Self>, mut proposal: Proposal, charged: &Seen) {
-        let charge = self.admit(command_of(&proposal), charged);
+    fn submit(self: &Arc<Self>, mut proposal: Proposal, seen: &Seen, must_pay: bool) {
+        let charge = self.admit(command_of(&proposal), seen, must_pay);
         let checked = charge.and_then(|charge| {
             proposal.request.charge = charge;
             self.gate.check_may_propose(&proposal.commands)

@@ -1,5 +1,5 @@
-//! What may pass to the log: by the caller's credential, the cluster version, free space, a restore, and
-//! the voters of a new cluster.
+//! What may pass to the log: by the caller's credential, the cluster version, free space, a restore, an
+//! outage, and the voters of a new cluster.
 //!
 //! - The leader decides, by its applied credentials, when it takes a request and each time
 //!   that a waiting request may be answered. A node that forwards a request judges nothing: it could
@@ -17,17 +17,21 @@
 #![warn(clippy::wildcard_enum_match_arm)]
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use tenure_api::Refusal;
 use tenure_api::frame::Ask;
+use tenure_scheduler::lease_until_ms;
 use tenure_state_machine::access::{
     Access, AccessChange, ClusterVerb, Grants, Need, Principal, ScopePattern, Verb,
 };
-use tenure_state_machine::{ClusterVersion, Command, Name, Transition, time};
+use tenure_state_machine::{
+    AcquireVerdict, ClusterVersion, Command, Name, Record, Transition, judge_acquire, time,
+};
 use tenure_storage::StateStore;
 
 use super::formation::Formation;
+use super::full_disk::FullDisk;
+use crate::request::budget::overloaded;
 use crate::request::operation::{Operation, Rules};
 use crate::request::origin::Authority;
 use crate::request::shares::Owner;
@@ -43,7 +47,7 @@ pub(super) const STALE_LEASE_MS: u64 = 100;
 pub(crate) struct Gate {
     pub(crate) state: StateStore,
     pub(crate) time: Arc<LeaderTime>,
-    pub(crate) disk_full: Arc<AtomicBool>,
+    pub(crate) disk_full: Arc<FullDisk>,
     pub(crate) formation: Formation,
     /// The operator's first credential, from the settings of this node.
     pub(crate) first_admin: Option<Principal>,
@@ -173,7 +177,7 @@ impl Gate {
                 !matches!(all.first, Transition::Release(_) | Transition::Abandon(_))
             }
         };
-        if self.disk_full.load(Ordering::Relaxed) && commands.iter().any(grows) {
+        if self.disk_full.is_full() && commands.iter().any(grows) {
             return Err(Undecided::Refused(Refusal::StorageFull));
         }
         Ok(())
@@ -215,6 +219,34 @@ impl Gate {
         }
     }
 
+    /// Refuses a request whose deadline has passed in an outage, which cluster time does not show. The
+    /// request may have waited in a socket. If its caller is still there, it retries.
+    pub(crate) fn check_deadline(&self, not_after_ms: Option<u64>) -> Outcome<()> {
+        if not_after_ms.is_some_and(|ms| self.time.missed_deadlines().contains(&ms)) {
+            let refusal = overloaded("the request's not_after_ms may have passed during an outage");
+            return Err(Undecided::Refused(refusal));
+        }
+        Ok(())
+    }
+
+    /// Refuses an acquire that would take over a lease which a full disk has let expire.
+    pub(super) fn check_takeover(
+        &self,
+        command: &Command,
+        records: &[Option<Arc<Record>>],
+    ) -> Outcome<()> {
+        let refusal = |record: &Arc<Record>| {
+            let (acquire, until_ms) = (command.acquire()?, lease_until_ms(record)?);
+            let now_ms = self.time.present()?.ms;
+            let takes_over = matches!(
+                judge_acquire(Some(record), now_ms, acquire),
+                AcquireVerdict::Grant(Some(_))
+            );
+            self.disk_full.refuse_takeover(until_ms, now_ms).filter(|_| takes_over)
+        };
+        records.iter().flatten().find_map(refusal).map_or(Ok(()), |it| Err(Undecided::Refused(it)))
+    }
+
     /// Whether the applied clock is too old to show leases and ages with it.
     pub(crate) fn clock_is_old(&self) -> bool {
         let clock_ms = self.state.applied().clock_ms;
@@ -224,6 +256,13 @@ impl Gate {
     pub(super) fn present(&self) -> Outcome<Present> {
         self.time.present().ok_or(Undecided::NotProposed)
     }
+}
+
+/// The deadline for [`Gate::check_deadline`]. A holder's commands have none, because they must outlast
+/// an outage.
+pub(super) fn strict_deadline(command: &Command) -> Option<u64> {
+    let is_erase = matches!(command, Command::Erase(_) | Command::EraseMany(_));
+    command.not_after_ms().filter(|_| is_erase || command.acquire().is_some())
 }
 
 /// Clients of an open node cannot change credentials.

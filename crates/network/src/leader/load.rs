@@ -35,6 +35,11 @@ pub(super) enum Seen {
 }
 
 impl Seen {
+    /// Empty for [`Seen::Nothing`].
+    pub(super) fn slice(&self) -> &[Option<Arc<Record>>] {
+        self.records().map_or(&[], |(records, _)| records)
+    }
+
     pub(super) fn records(&self) -> Option<(&[Option<Arc<Record>>], Applied)> {
         match self {
             Self::Nothing => None,

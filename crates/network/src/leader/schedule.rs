@@ -1,6 +1,7 @@
 //! The scheduler behind its lock. Commands reach it through a channel, so only entries and waiters take
 //! that lock.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use super::caller::{Caller, single};
-use super::gate::Gate;
+use super::gate::{Gate, strict_deadline};
 use super::rates::Charge;
 use crate::request::offer_recipient::MaybeOfferRecipient;
 use crate::request::origin::Authority;
@@ -76,6 +77,15 @@ impl Request {
 struct Shell<'a> {
     gate: &'a Gate,
     origin: Instant,
+    /// An outage may have come after a proposal has passed the gate.
+    missed_deadlines: Range<u64>,
+}
+
+impl Shell<'_> {
+    fn is_late(&self, command: &Command) -> bool {
+        !self.missed_deadlines.is_empty()
+            && strict_deadline(command).is_some_and(|ms| self.missed_deadlines.contains(&ms))
+    }
 }
 
 impl tenure_scheduler::Shell<Request, Arc<Signal>> for Shell<'_> {
@@ -88,7 +98,8 @@ impl tenure_scheduler::Shell<Request, Arc<Signal>> for Shell<'_> {
     }
 
     fn claim(&self, proposal: &Proposal) -> bool {
-        proposal.request.caller.claim()
+        !proposal.commands.iter().any(|command| self.is_late(command))
+            && proposal.request.caller.claim()
     }
 
     /// A sleeping waiter's acquire has not passed the gate yet.
@@ -96,7 +107,8 @@ impl tenure_scheduler::Shell<Request, Arc<Signal>> for Shell<'_> {
         let (Some(authority), Command::Acquire(acquire)) = (waiter.authority, command) else {
             return false;
         };
-        self.gate.check_runs(&acquire.name, authority).is_ok()
+        !self.is_late(command)
+            && self.gate.check_runs(&acquire.name, authority).is_ok()
             && self.gate.check_may_propose(std::slice::from_ref(command)).is_ok()
     }
 }
@@ -168,7 +180,7 @@ impl Schedule {
     }
 
     fn shell<'a>(&self, gate: &'a Gate) -> Shell<'a> {
-        Shell { gate, origin: self.origin }
+        Shell { gate, origin: self.origin, missed_deadlines: 0..0 }
     }
 
     /// Gives the scheduler an event, and wakes the waiters that it names.
@@ -227,8 +239,9 @@ impl Schedule {
             locked.receive(&self.shell(gate));
             // After the proposals have arrived, so that no lease begins before its request.
             let present = gate.time.present();
-            let ready =
-                locked.scheduler.ready(present.map(|it| it.term), self.now(), &self.shell(gate));
+            let shell =
+                Shell { missed_deadlines: gate.time.missed_deadlines(), ..self.shell(gate) };
+            let ready = locked.scheduler.ready(present.map(|it| it.term), self.now(), &shell);
             if let Next::Wait(wait) = &ready.next {
                 let wake_at = wait.weight.map_or(usize::MAX, |more| locked.received + more.max(1));
                 self.wake_at.store(wake_at, Ordering::SeqCst);

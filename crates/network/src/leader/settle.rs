@@ -48,7 +48,8 @@ impl LeaderService {
         }
         let (command, untouched) =
             (Command::Complete(complete.clone()), Precondition::Untouched(watch.1));
-        self.propose(command, Some(untouched), &Seen::Nothing, Authority::Full, deadline).await
+        self.propose(command, Some(untouched), (&Seen::Nothing, false), Authority::Full, deadline)
+            .await
     }
 }
 

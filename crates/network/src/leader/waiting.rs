@@ -84,6 +84,7 @@ impl LeaderService {
         }
         // The credential may have been revoked while the request waited.
         self.gate.check_runs(name, waiting.authority).map_err(Undecided::Refused)?;
+        self.gate.check_deadline(waiting.acquire.not_after_ms)?;
         let term = self.gate.present()?.term;
         match look {
             Look::Dismissed => return Err(dismissed()),
@@ -107,7 +108,7 @@ impl LeaderService {
             ))),
             Step::Confirm => self.read_index(deadline).await.map(|()| Progress::None),
             Step::Propose { reservation, must_pay } => {
-                Ok(self.take(waiting, reservation, must_pay.then_some(&read)).await)
+                Ok(self.take(waiting, reservation, &read, must_pay).await)
             }
             Step::Sleep { expiry_ms } => {
                 self.wait_for_change(position.woken(), expiry_ms, until).await;
@@ -116,22 +117,22 @@ impl LeaderService {
         }
     }
 
-    /// Proposes the acquire for the reserved slot. With `charged`, the rates of quotas apply.
+    /// Proposes the acquire for the reserved slot. With `must_pay`, the rates of quotas apply.
     async fn take(
         self: &Arc<Self>,
         waiting: &Waiting<'_>,
         reservation: Reservation,
-        charged: Option<&SlotRecords>,
+        (records, applied): &SlotRecords,
+        must_pay: bool,
     ) -> Progress {
         let slot = reservation.name.slot_number();
         let acquire = Acquire { name: reservation.name.clone(), ..waiting.acquire.clone() };
-        let seen = charged.map_or(Seen::Nothing, |(records, applied)| {
-            Seen::One((records.get(usize::from(slot)).cloned().flatten(), *applied))
-        });
+        let seen = Seen::One((records.get(usize::from(slot)).cloned().flatten(), *applied));
         let reserved = Some(Precondition::Reserved(reservation));
         let Waiting { authority, deadlines, .. } = *waiting;
+        let command = Command::Acquire(acquire);
         let outcome =
-            self.propose(Command::Acquire(acquire), reserved, &seen, authority, deadlines.answer);
+            self.propose(command, reserved, (&seen, must_pay), authority, deadlines.answer);
         Progress::Proposed(outcome.await, slot)
     }
 

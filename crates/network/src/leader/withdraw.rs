@@ -36,9 +36,13 @@ impl LeaderService {
         let is_fresh = self.fresh_tokens.lock().contains(token);
         let end = if is_fresh { Command::Release } else { Command::Abandon };
         let command = end(Release { name: name.slot(slot), token, not_after_ms: None });
-        Ok(match self.propose(command, None, &Seen::Nothing, authority, deadline).await? {
-            Decided { answer: Answer::LeaseLost(_), at } => Decided { answer: Answer::Noted, at },
-            ended => ended,
-        })
+        Ok(
+            match self.propose(command, None, (&Seen::Nothing, false), authority, deadline).await? {
+                Decided { answer: Answer::LeaseLost(_), at } => {
+                    Decided { answer: Answer::Noted, at }
+                }
+                ended => ended,
+            },
+        )
     }
 }

@@ -64,7 +64,7 @@ impl Dates {
                 last.insert((term, Instant::now(), lags)).2.clone()
             }
         };
-        Ok((lags, self.time.estimate_of(term).ok_or(Refusal::NoLeader)?))
+        Ok((lags, self.time.estimate_of(term).ok_or(Refusal::NoLeader)?.ms))
     }
 
     async fn ask(&self, id: u64, address: &str) -> io::Result<Option<(u64, Lags)>> {

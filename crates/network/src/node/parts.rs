@@ -19,6 +19,7 @@ use crate::config::{Config, Policy, Profile};
 use crate::error::StartError;
 use crate::leader::LeaderService;
 use crate::leader::formation::Formation;
+use crate::leader::full_disk::FullDisk;
 use crate::leader::gate::Gate;
 use crate::leader::load::Loader;
 use crate::leader::offers::Offers;
@@ -108,7 +109,8 @@ impl Core {
         let own = Arc::new(Identity::new(storage, disk.clone(), address, addresses, site));
         let (identity, log, state) =
             (&storage.identity, storage.log.clone(), storage.state.clone());
-        let time = Arc::new(LeaderTime::new(Arc::clone(&clock)));
+        let time = Arc::new(LeaderTime::new(Arc::clone(&clock)).with_cap(config.time_cap(policy)));
+        time.applied(state.applied().clock_ms);
         let board = Arc::new(Board::new(storage, disk.clone(), &config, policy));
         // A read of a damaged record would stop the node again.
         let local_replay =
@@ -144,7 +146,7 @@ impl Core {
         let gate = Arc::new(Gate {
             state: state.clone(),
             time: Arc::clone(&time),
-            disk_full: Arc::default(),
+            disk_full: Arc::new(FullDisk::new(&state, &time, !policy.expire_in_outages)),
             formation: Formation::new(&config, policy),
             first_admin: security.first_admin(),
         });

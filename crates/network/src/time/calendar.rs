@@ -1,11 +1,14 @@
 //! Relates cluster time to real time, for dates and ages that people read or give. No lease, ttl or
 //! credential depends on it.
 //!
-//! Cluster time stops in an outage, and a restore sets it back. Within a term it runs like real time. So
-//! each node notes the offset between its own clock and cluster time for each term, and stores that
+//! Cluster time stops in an outage, and a restore sets it back. Otherwise it runs like real time. So
+//! each node notes the offset between its own clock and cluster time whenever it changes, and stores that
 //! beside its log. It reports only differences of offsets ([`Lags`]), so a clock that is always wrong
 //! does no harm. Within one run of the process it measures with the boot clock, so neither does a clock
 //! that is set. A clock that is set between two runs looks like an outage; the other members outvote it.
+//!
+//! Time can stop within a term, but only a whole cap after a stamp. So an offset also counts for times
+//! that the node has not seen, if they are less than a cap away.
 
 mod lags;
 
@@ -15,10 +18,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tenure_state_machine::codec;
-use tenure_storage::{LogStore, NewestStamp, StateStore};
+use tenure_storage::{Applied, LogStore, NewestStamp, StateStore};
 use tokio::time::sleep;
 
-use super::cluster_time::LeaderTime;
+use super::cluster_time::{Estimate, LeaderTime};
 pub(crate) use lags::Lags;
 
 /// Pause between two observations.
@@ -46,52 +49,97 @@ struct Spans {
     own: Vec<Span>,
     /// The wall clock's time at boot, when the spans were last stored.
     stored_boot_ms: i64,
+    /// The cap of cluster time, if it has one.
+    cap_ms: Option<u64>,
+}
+
+/// What a node sees at one moment.
+#[derive(Debug, Clone, Copy)]
+struct Observation {
+    term: u64,
+    /// The applied clock. It is far behind on a node that catches up.
+    clock_ms: u64,
+    /// The cluster time from which the offset is known to hold.
+    since_ms: u64,
+    offset_ms: i64,
 }
 
 impl Spans {
-    /// Notes that the applied clock is at `clock_ms`. `before_term` is as in
-    /// [`StateStore::before_term`]. Returns whether a span has begun or was merged.
-    fn observe(
-        &mut self,
-        (term, clock_ms): (u64, u64),
-        before_term: Option<(u64, u64)>,
-        offset_ms: i64,
-    ) -> bool {
-        // Cluster time never gains on real time, so a larger offset was a late message.
-        let count = self.own.len();
-        self.own.iter_mut().for_each(|span| span.offset_ms = span.offset_ms.min(offset_ms));
-        self.own.dedup_by(|next, span| {
-            let is_same = next.term == span.term && next.offset_ms - span.offset_ms < JITTER_MS;
-            span.to_ms = if is_same { next.to_ms } else { span.to_ms };
-            is_same
-        });
+    /// Continues after a run that has stored `earlier`, and has applied this much. That run stored a
+    /// span only when it began.
+    fn after(mut earlier: Vec<Span>, applied: Applied, cap_ms: Option<u64>) -> Self {
+        match &mut earlier[..] {
+            [.., last] if last.term == applied.term && last.from_ms <= applied.clock_ms => {
+                last.to_ms = last.to_ms.max(applied.clock_ms);
+            }
+            // No stamp confirms this stop. The leader may have been cut off and replaced.
+            [.., before, last] if before.term == last.term && last.to_ms < last.from_ms => {
+                earlier.pop();
+            }
+            _ => {}
+        }
+        Self { earlier, cap_ms, ..Self::default() }
+    }
+
+    /// `before_term` is as in [`StateStore::before_term`]. Returns whether a span has begun or ended.
+    fn note(&mut self, seen: Observation, before_term: Option<(u64, u64)>) -> bool {
+        let Observation { term, clock_ms, since_ms, offset_ms } = seen;
+        let has_changed = self.correct_late_messages(offset_ms);
         let after_ms = match (self.own.last_mut().filter(|last| last.term == term), before_term) {
             (Some(last), _) if offset_ms - last.offset_ms < JITTER_MS => {
-                last.to_ms = clock_ms;
-                return self.own.len() < count;
+                last.to_ms = last.to_ms.max(clock_ms);
+                return has_changed;
             }
+            // The machine was suspended, which its own count does not show.
+            (Some(last), _) if since_ms < last.to_ms => clock_ms,
+            (Some(_), _) | (None, None) => since_ms,
             (None, Some((earlier_term, before_ms))) => {
-                self.end_at(before_ms, Some(earlier_term));
-                before_ms
-            }
-            _ => {
-                self.end_at(clock_ms, None);
-                clock_ms
+                let has_seen_beginning = !self.may_have_stopped(before_ms, since_ms);
+                if has_seen_beginning || self.earlier.last().is_none_or(|last| last.term != term) {
+                    self.end_at(before_ms, Some(earlier_term));
+                }
+                if has_seen_beginning { before_ms } else { since_ms }
             }
         };
-        self.own.push(Span { term, from_ms: after_ms + 1, to_ms: clock_ms, offset_ms });
+        self.end_at(after_ms, None);
+        let (from_ms, to_ms) = (after_ms + 1, clock_ms.max(after_ms));
+        self.own.push(Span { term, from_ms, to_ms, offset_ms });
         if self.earlier.len() + self.own.len() > SPANS {
             if self.earlier.is_empty() { &mut self.own } else { &mut self.earlier }.remove(0);
         }
         true
     }
 
+    /// Cluster time never gains on real time, so a larger offset was a late message. Returns whether
+    /// a span has gone.
+    fn correct_late_messages(&mut self, offset_ms: i64) -> bool {
+        let count = self.own.len();
+        if self.cap_ms.is_some() {
+            // Time may have stopped while such a message waited.
+            self.own.retain(|span| span.offset_ms - offset_ms < JITTER_MS);
+        }
+        self.own.iter_mut().for_each(|span| span.offset_ms = span.offset_ms.min(offset_ms));
+        self.own.dedup_by(|next, span| {
+            let is_same = next.term == span.term && next.offset_ms - span.offset_ms < JITTER_MS;
+            span.to_ms = if is_same { next.to_ms } else { span.to_ms };
+            is_same
+        });
+        self.own.len() < count
+    }
+
+    /// Whether time can have stood still between a stamp and a later time of one term.
+    fn may_have_stopped(&self, stamp_ms: u64, later_ms: u64) -> bool {
+        self.cap_ms.is_some_and(|cap_ms| later_ms.saturating_sub(stamp_ms) >= cap_ms)
+    }
+
     /// Forgets the cluster times after `ms`, which a restore hands out again. `ms` is of `term`.
     fn end_at(&mut self, ms: u64, term: Option<u64>) {
         self.earlier.retain(|span| span.from_ms <= ms);
         self.own.retain(|span| span.from_ms <= ms);
+        let Some(&last) = self.own.last().or(self.earlier.last()) else { return };
+        let continues = Some(last.term) == term && !self.may_have_stopped(last.to_ms, ms);
         if let Some(last) = self.own.last_mut().or(self.earlier.last_mut()) {
-            last.to_ms = if Some(last.term) == term { ms } else { last.to_ms.min(ms) };
+            last.to_ms = if continues { ms } else { last.to_ms.min(ms) };
         }
     }
 
@@ -115,7 +163,7 @@ impl Calendar {
     pub(crate) fn new(state: &StateStore, log: &LogStore, time: &Arc<LeaderTime>) -> Self {
         // A read error stops the node by itself.
         let earlier = codec::decode(&log.calendar().unwrap_or_default()).unwrap_or_default();
-        let spans = Mutex::new(Spans { earlier, ..Spans::default() });
+        let spans = Mutex::new(Spans::after(earlier, state.applied(), time.cap_ms()));
         Self { state: state.clone(), log: log.clone(), time: Arc::clone(time), spans }
     }
 
@@ -132,9 +180,13 @@ impl Calendar {
         self.observe(true);
     }
 
-    /// The current term, and the lags up to now. None if this node does not know the leader's time.
+    /// The current term, and the lags up to now. None if this node does not know the leader's time,
+    /// or is in an outage whose length it does not know yet.
     pub(crate) fn lags(&self) -> Option<(u64, Lags)> {
         let term = self.observe(false)?;
+        if signed(self.time.estimate_of(term)?.excess_ms) >= JITTER_MS {
+            return None;
+        }
         let spans = self.spans.lock().all(self.boot_ms());
         Some((term, Lags::new(&spans, spans.last()?.offset_ms)))
     }
@@ -151,15 +203,18 @@ impl Calendar {
     fn observe(&self, must_store: bool) -> Option<u64> {
         let mut spans = self.spans.lock();
         let (applied, before_term) = self.state.before_term();
-        let offset_ms = millis(self.time.boot()) - signed(self.time.estimate_of(applied.term)?);
-        let has_changed = spans.observe((applied.term, applied.clock_ms), before_term, offset_ms);
+        let Applied { term, clock_ms, .. } = applied;
+        let Estimate { ms, since_ms, .. } = self.time.estimate_of(term)?;
+        let offset_ms = millis(self.time.boot()) - signed(ms);
+        let has_changed =
+            spans.note(Observation { term, clock_ms, since_ms, offset_ms }, before_term);
         let boot_ms = self.boot_ms();
         if must_store || has_changed || (boot_ms - spans.stored_boot_ms).abs() > lags::AGREE_MS {
             spans.stored_boot_ms = boot_ms;
             // This fails only while the node stops.
             drop(codec::encode(&spans.all(boot_ms)).map(|bytes| self.log.set_calendar(&bytes)));
         }
-        Some(applied.term)
+        Some(term)
     }
 
     fn boot_ms(&self) -> i64 {
@@ -192,6 +247,18 @@ mod tests {
     use super::*;
 
     const HOUR: i64 = 3_600_000;
+
+    impl Spans {
+        /// An observation of a node that has applied all entries.
+        fn observe(
+            &mut self,
+            (term, ms): (u64, u64),
+            before: Option<(u64, u64)>,
+            offset_ms: i64,
+        ) -> bool {
+            self.note(Observation { term, clock_ms: ms, since_ms: ms, offset_ms }, before)
+        }
+    }
 
     fn restarted(spans: &Spans) -> Spans {
         Spans { earlier: spans.all(0), ..Spans::default() }
@@ -251,6 +318,33 @@ mod tests {
         assert_eq!((spans.own.len(), lags(&spans).age_ms(6000, 1000)), (1, Some(5000)));
         spans.observe((1, 4000), Some((0, 0)), HOUR);
         assert_eq!(lags(&spans).age_ms(6000, 1000), Some(3_605_000));
+    }
+
+    /// A node with a cap of 3 seconds that has seen the first term up to 5000.
+    fn capped() -> Spans {
+        let mut spans = Spans { cap_ms: Some(3000), ..Spans::default() };
+        spans.observe((1, 1000), Some((0, 0)), 0);
+        spans.observe((1, 5000), Some((0, 0)), 0);
+        spans
+    }
+
+    #[test]
+    fn a_late_message_does_not_date_what_came_before_a_stop() {
+        let mut spans = capped();
+        spans.observe((1, 5100), Some((0, 0)), HOUR + 60_000);
+        spans.observe((1, 65_000), Some((0, 0)), HOUR);
+        let ages = [5000, 30_000, 65_500].map(|ms| lags(&spans).age_ms(66_000, ms));
+        assert_eq!(ages, [Some(3_661_000), None, Some(500)]);
+    }
+
+    #[test]
+    fn a_stop_that_no_stamp_confirms_is_forgotten_at_a_restart() {
+        let mut spans = capped();
+        spans.note(Observation { term: 1, clock_ms: 5000, since_ms: 8000, offset_ms: HOUR }, None);
+        let applied = Applied { term: 1, clock_ms: 5000, ..Applied::default() };
+        let mut spans = Spans::after(spans.all(0), applied, spans.cap_ms);
+        spans.observe((3, 9000), None, 0);
+        assert_eq!(lags(&spans).age_ms(9000, 4000), Some(5000));
     }
 
     #[test]

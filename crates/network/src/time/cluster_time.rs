@@ -9,6 +9,10 @@
 //!   Before that it answers no requests and sends no readings.
 //! - **Own clock.** After that, its time runs on its own monotonic clock. It is not anchored again in
 //!   the same term.
+//! - **Cap.** Time stands still once it is a *cap* past the last applied stamp, and continues from there
+//!   with the next entry. An idle leader ticks earlier, so only an outage gets that far. The cap never
+//!   takes back a reading, or the time of the bootstrap. An estimate runs on, so that credentials expire
+//!   on a node that is cut off. It loses that excess with the next entry, and before it becomes an anchor.
 //! - **Latest reading.** The estimate of a follower is the last reading of a leader plus the time
 //!   since that reading arrived. A new reading replaces the estimate, even if it is smaller, but a
 //!   reading of an older term never replaces one of a newer term. An applied stamp can raise an
@@ -24,42 +28,63 @@
 //!   a message before Raft gets its entries, and stamps that come without a reading clear the
 //!   estimate. Otherwise a fast clock could carry an old reading past the stamps of later entries.
 //!
-//! So a leader change can make leases longer by the time without a leader, but never shorter. An
-//! outage of the whole cluster counts as no time at all. A new leader may also fail before its followers
-//! have a reading of it. Then the time since the last stamp is lost. [`crate::jobs::idle`] keeps that
-//! time short.
+//! So a leader change can make leases longer by the time without a leader, but never shorter. A restart
+//! of the whole cluster counts as no time at all, and any other outage as at most the cap. A new leader
+//! may also fail before its followers have a reading of it. Then the time since the last stamp is lost.
+//! [`crate::jobs::idle`] keeps that time short.
 //!
 //! The tests in `walk` check this at every step: take any committed stamp, and any anchored leader
 //! that can still commit. The leader's present is ahead of the stamp by at most the time since the
 //! stamp was taken, measured by the fastest clock, plus 1 ms.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_storage::Applied;
+use tokio::sync::Notify;
 
 use crate::clock::Clock;
 
 #[cfg(test)]
+mod cap_tests;
+#[cfg(test)]
 mod walk;
+
+/// The term of a leader's message, and when it arrived.
+pub(crate) type LastMessage = (u64, Duration);
 
 /// The term of the estimate that a node makes at bootstrap. No leader has this term.
 const BOOTSTRAP: u64 = 0;
+/// How long a leader remembers the time that an outage has cost. Requests that waited in sockets
+/// arrive within it.
+const AFTERMATH: Duration = Duration::from_secs(1);
+/// A smaller step back is the delay of a message, in milliseconds.
+const JITTER_MS: u64 = 100;
 
 /// What one node knows of the leader's time.
 #[derive(Debug)]
 pub(crate) struct LeaderTime {
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
+    /// Notified when the leader's time continues after it has stood still.
+    resumed: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
     estimate: Option<Reading>,
     anchor: Option<Reading>,
+    /// When this node was last anchored.
+    anchored_at: Duration,
+    /// How far time may run past the last applied stamp. None means any distance.
+    cap_ms: Option<u64>,
+    /// The last applied stamp.
+    stamp_ms: u64,
+    setback: Option<Setback>,
     /// The term and the arrival time of the last accepted message from a leader.
-    last_message: Option<(u64, Duration)>,
+    last_message: Option<LastMessage>,
     /// The term and the arrival time of the last message that has set or cleared the estimate.
     last_observed: Option<(u64, Duration)>,
 }
@@ -70,6 +95,19 @@ struct Reading {
     term: u64,
     ms: u64,
     at: Duration,
+}
+
+/// This node's time went back at the moment `at`. Otherwise it would follow `uncapped`.
+#[derive(Debug, Clone, Copy)]
+struct Setback {
+    uncapped: Reading,
+    at: Duration,
+}
+
+impl Setback {
+    fn is_within(self, time: Duration, now: Duration) -> bool {
+        now.saturating_sub(self.at) < time
+    }
 }
 
 impl Reading {
@@ -90,8 +128,43 @@ impl Reading {
 impl State {
     /// Takes a reading, unless there is one of a later term.
     fn learn(&mut self, reading: Reading) {
-        if self.estimate.is_none_or(|estimate| estimate.term <= reading.term) {
-            self.estimate = Some(reading);
+        if self.estimate.is_none_or(|estimate| estimate.term <= reading.term)
+            && let Some(old) = self.estimate.replace(reading)
+        {
+            self.note_setback(old, reading);
+        }
+    }
+
+    /// As [`Reading::ms_at`], but it stops at the cap.
+    fn capped_ms(&self, reading: Reading, now: Duration) -> u64 {
+        let limit_ms = self.stamp_ms.saturating_add(self.cap_ms.unwrap_or(u64::MAX));
+        reading.ms_at(now).min(limit_ms.max(reading.ms))
+    }
+
+    /// Moves the cap behind a new stamp. Time that has run past the cap is dropped first, so that the
+    /// present does not jump. Returns whether the anchor has lost time.
+    fn move_cap(&mut self, stamp_ms: u64, now: Duration) -> bool {
+        let (anchor, estimate) = (self.anchor, self.estimate);
+        let mut without_excess = |old: Option<Reading>| {
+            let old = old.filter(|old| old.term != BOOTSTRAP)?;
+            let new = Reading { ms: self.capped_ms(old, now), at: now, ..old };
+            self.note_setback(old, new);
+            (new.ms < old.ms_at(now)).then_some(new)
+        };
+        let (anchor, estimate) = (without_excess(anchor), without_excess(estimate));
+        (self.anchor, self.estimate) = (anchor.or(self.anchor), estimate.or(self.estimate));
+        self.stamp_ms = self.stamp_ms.max(stamp_ms);
+        anchor.is_some()
+    }
+
+    /// Setbacks do not add up, or a cluster with slow commits would take every deadline for missed.
+    fn note_setback(&mut self, old: Reading, new: Reading) {
+        if self.cap_ms.is_some()
+            && old.term != BOOTSTRAP
+            && old.ms_at(new.at).saturating_sub(new.ms) > JITTER_MS
+            && self.setback.is_none_or(|last| !last.is_within(AFTERMATH, new.at))
+        {
+            self.setback = Some(Setback { uncapped: old, at: new.at });
         }
     }
 }
@@ -122,9 +195,31 @@ pub(crate) struct Present {
     pub(crate) ms: u64,
 }
 
+/// Cluster time in one term, as far as a node knows it. All in milliseconds.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Estimate {
+    /// Not capped.
+    pub(crate) ms: u64,
+    /// The part of `ms` that is past the cap.
+    pub(crate) excess_ms: u64,
+    /// The cluster time from which this node has counted to `ms`, without a stop.
+    pub(crate) since_ms: u64,
+}
+
 impl LeaderTime {
+    /// A time without a cap.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, state: Mutex::default() }
+        Self { clock, state: Mutex::default(), resumed: Notify::new() }
+    }
+
+    /// Lets time run at most `cap` past the last applied stamp.
+    pub(crate) fn with_cap(mut self, cap: Option<Duration>) -> Self {
+        self.state.get_mut().cap_ms = cap.map(|cap| cap.as_millis().try_into().unwrap_or(u64::MAX));
+        self
+    }
+
+    pub(crate) fn cap_ms(&self) -> Option<u64> {
+        self.state.lock().cap_ms
     }
 
     /// The monotonic clock: it gives the arrival time of a message.
@@ -179,6 +274,11 @@ impl LeaderTime {
         self.state.lock().last_observed.is_some_and(|(heard, _)| heard > term)
     }
 
+    /// The last accepted message from a leader.
+    pub(crate) fn last_message(&self) -> Option<LastMessage> {
+        self.state.lock().last_message
+    }
+
     /// The time since the last accepted message from a leader. None if there was none.
     pub(crate) fn silence(&self) -> Option<Duration> {
         let (_, last_message) = self.state.lock().last_message?;
@@ -187,11 +287,18 @@ impl LeaderTime {
 
     /// An entry was applied, and the cluster clock is now at `clock_ms`.
     pub(crate) fn applied(&self, clock_ms: u64) {
+        let mut state = self.state.lock();
+        // Read under the lock, so that no earlier present is larger than the one at this moment.
         let now = self.clock.now();
-        if let Some(estimate) = &mut self.state.lock().estimate
+        let has_resumed = state.move_cap(clock_ms, now);
+        if let Some(estimate) = &mut state.estimate
             && estimate.ms_at(now) < clock_ms
         {
             *estimate = Reading { ms: clock_ms, at: now, ..*estimate };
+        }
+        drop(state);
+        if has_resumed {
+            self.resumed.notify_waiters();
         }
     }
 
@@ -209,10 +316,15 @@ impl LeaderTime {
             state.learn(before);
         }
         state.estimate.take_if(|estimate| !estimate.is_valid_at(applied));
+        state.move_cap(clock_ms, now);
         let estimate = state.estimate.map_or(0, |estimate| estimate.ms_at(now));
         // A stamp is never zero. So a cluster clock at zero means that there was no stamp yet.
         let ms = estimate.max(clock_ms).max(1);
-        state.anchor = Some(Reading { term, ms, at: now });
+        (state.anchor, state.anchored_at) = (Some(Reading { term, ms, at: now }), now);
+        // Requests have waited for this election, too.
+        let cap = Duration::from_millis(state.cap_ms.unwrap_or(0));
+        let recent = state.setback.filter(|setback| setback.is_within(cap, now));
+        state.setback = recent.map(|setback| Setback { at: now, ..setback });
     }
 
     /// This node does not lead any more.
@@ -226,16 +338,30 @@ impl LeaderTime {
     /// The leader's time now. None if this node does not lead or is not anchored.
     pub(crate) fn present(&self) -> Option<Present> {
         let now = self.clock.now();
-        self.state.lock().anchor.map(|anchor| Present { term: anchor.term, ms: anchor.ms_at(now) })
+        let state = self.state.lock();
+        state.anchor.map(|anchor| Present { term: anchor.term, ms: state.capped_ms(anchor, now) })
+    }
+
+    /// The deadlines that the leader's present has not passed only because of an outage. Empty from
+    /// [`AFTERMATH`] after its end.
+    pub(crate) fn missed_deadlines(&self) -> Range<u64> {
+        let now = self.clock.now();
+        let state = self.state.lock();
+        let Some(anchor) = state.anchor else { return 0..0 };
+        let recent = state.setback.filter(|setback| setback.is_within(AFTERMATH, now));
+        let earlier_ms = recent.map_or(0, |setback| setback.uncapped.ms_at(now));
+        state.capped_ms(anchor, now)..anchor.ms_at(now).max(earlier_ms)
     }
 
     /// How long this node has led. None if it does not lead or is not anchored.
     pub(crate) fn led_for(&self) -> Option<Duration> {
         let now = self.clock.now();
-        self.state.lock().anchor.map(|anchor| now.saturating_sub(anchor.at))
+        let state = self.state.lock();
+        state.anchor.map(|_| now.saturating_sub(state.anchored_at))
     }
 
     /// Cluster time as far as this node knows it, in milliseconds: as leader, or by its estimate.
+    /// It is not capped, so it goes back after an outage.
     pub(crate) fn estimate_ms(&self) -> Option<u64> {
         let now = self.clock.now();
         let state = self.state.lock();
@@ -248,20 +374,32 @@ impl LeaderTime {
     }
 
     /// As [`LeaderTime::estimate_ms`], but only the time of the leader of `term`.
-    pub(crate) fn estimate_of(&self, term: u64) -> Option<u64> {
+    pub(crate) fn estimate_of(&self, term: u64) -> Option<Estimate> {
         let now = self.clock.now();
         let state = self.state.lock();
         let reading = state.anchor.or(state.estimate).filter(|_| term != BOOTSTRAP)?;
-        (reading.term == term).then(|| reading.ms_at(now))
+        let ms = reading.ms_at(now);
+        let excess_ms = ms - state.capped_ms(reading, now);
+        (reading.term == term).then_some(Estimate { ms, excess_ms, since_ms: reading.ms })
     }
 
     /// Returns once the leader's time has reached `ms`. Never returns if this node is not anchored.
     pub(crate) async fn sleep_until_ms(&self, ms: u64) {
-        let now = self.clock.now();
-        let anchor = self.state.lock().anchor;
-        let Some(anchor) = anchor else { return std::future::pending().await };
-        let left = Duration::from_millis(ms.saturating_sub(anchor.ms_at(now)));
-        self.clock.sleep_until(now + left).await;
+        loop {
+            let (resumed, now) = (self.resumed.notified(), self.clock.now());
+            let times = {
+                let state = self.state.lock();
+                state.anchor.map(|anchor| (state.capped_ms(anchor, now), anchor.ms_at(now)))
+            };
+            match times {
+                None => return std::future::pending().await,
+                Some((present_ms, _)) if present_ms >= ms => return,
+                Some((present_ms, uncapped_ms)) if present_ms < uncapped_ms => resumed.await,
+                Some((present_ms, _)) => {
+                    self.clock.sleep_until(now + Duration::from_millis(ms - present_ms)).await;
+                }
+            }
+        }
     }
 }
 

@@ -281,6 +281,7 @@ impl Settings {
             ensure!(policy.expected_peers.is_empty(), "expected_peers needs voters");
         }
         policy.idle_tick = Duration::from_millis(self.idle_tick_ms());
+        policy.expire_in_outages = self.expire_in_outages();
         policy.max_result_sizes = result_sizes::read(&self.max_result_size)?;
         Ok(policy)
     }

@@ -22,6 +22,16 @@ const HOUR: u64 = 3_600_000;
 /// How much a clock may be wrong, in nanoseconds per millisecond.
 const ERROR_NS: u64 = 500;
 const MS_NS: u64 = 1_000_000;
+const CAP: Duration = Duration::from_secs(3);
+
+/// Two sets of nodes.
+#[derive(Debug, Clone, Copy)]
+struct Clocks {
+    /// The others have a slow clock.
+    fast: u8,
+    /// The others have no cap, as during an upgrade.
+    capped: u8,
+}
 
 /// One step of a history. A node is named by its number, a set of nodes by a bit mask.
 #[derive(Debug, Clone, Copy)]
@@ -121,6 +131,20 @@ const BIRTH: [Event; 9] = [
 const ASKED: [Event; 8] =
     [Ask(2, 0), Pass(3000), Beat(0, 6), Pass(HOUR), Sleep(2), Pass(HOUR), Wake(2), Elect(1, 1)];
 
+/// A leader stands still for an hour, while the estimates run on. A follower then gets its stamp, and is
+/// elected.
+const STOOD_STILL: [Event; 9] = [
+    Pass(HOUR),
+    Tick(0),
+    Beat(0, 2),
+    Pass(600),
+    Tick(0),
+    Beat(0, 2),
+    Pass(600),
+    Elect(1, 4),
+    Beat(1, 4),
+];
+
 /// A stamp, and the true time at which it was taken.
 #[derive(Debug, Clone, Copy)]
 struct Stamp {
@@ -148,6 +172,7 @@ struct Append {
 
 struct Node {
     clock: ManualClock,
+    cap: Option<Duration>,
     time: LeaderTime,
     bound: Bound,
     /// A tick that this node has asked for: when, its place in the log, and its term.
@@ -179,14 +204,16 @@ fn bound(clock: &ManualClock) -> Bound {
 }
 
 impl Node {
-    fn new(number: usize, is_fast: bool) -> Self {
-        let clock = ManualClock::default();
-        let time = LeaderTime::new(Arc::new(clock.clone()));
+    fn new(number: usize, Clocks { fast, capped }: Clocks) -> Self {
+        let (clock, is_fast) = (ManualClock::default(), fast >> number & 1 == 1);
+        let cap = (capped >> number & 1 == 1).then_some(CAP);
+        let time = LeaderTime::new(Arc::new(clock.clone())).with_cap(cap);
         time.bootstrap(HOUR * (1 + u64::try_from(number).unwrap()));
         Self {
             bound: bound(&clock),
             asked: None,
             clock,
+            cap,
             time,
             ms_ns: if is_fast { MS_NS + ERROR_NS } else { MS_NS - ERROR_NS },
             sleeps: false,
@@ -267,11 +294,10 @@ impl Node {
 }
 
 impl World {
-    /// `fast` is the set of nodes with a fast clock. The others have a slow one.
-    fn new(fast: u8) -> Self {
+    fn new(clocks: Clocks) -> Self {
         Self {
             now_ms: 0,
-            nodes: std::array::from_fn(|number| Node::new(number, fast >> number & 1 == 1)),
+            nodes: std::array::from_fn(|number| Node::new(number, clocks)),
             in_flight: Vec::new(),
             committed: Vec::new(),
             committed_index: 0,
@@ -311,7 +337,7 @@ impl World {
             Snapshot(from, to) => self.snapshot(from, to),
             Restart(number) => {
                 let node = &mut self.nodes[number];
-                node.time = LeaderTime::new(Arc::new(node.clock.clone()));
+                node.time = LeaderTime::new(Arc::new(node.clock.clone())).with_cap(node.cap);
                 (node.bound, node.asked) = (bound(&node.clock), None);
                 (node.leads, node.missed_step_down, node.sleeps) = (false, false, false);
             }
@@ -440,8 +466,8 @@ impl World {
     }
 }
 
-fn run(fast: u8, history: &[Event]) -> Result<(), String> {
-    let mut world = World::new(fast);
+fn run(clocks: Clocks, history: &[Event]) -> Result<(), String> {
+    let mut world = World::new(clocks);
     history.iter().try_for_each(|event| {
         world.handle(*event);
         world.check()
@@ -450,16 +476,16 @@ fn run(fast: u8, history: &[Event]) -> Result<(), String> {
 
 /// Runs a history. If it fails, shortens it as far as it still fails, and panics with that.
 #[track_caller]
-fn holds(about: &str, fast: u8, mut history: Vec<Event>) {
+fn holds(about: &str, clocks: Clocks, mut history: Vec<Event>) {
     let without = |history: &[Event], at: usize| [&history[..at], &history[at + 1..]].concat();
-    if run(fast, &history).is_err() {
+    if run(clocks, &history).is_err() {
         while let Some(shorter) = (0..history.len())
             .map(|at| without(&history, at))
-            .find(|shorter| run(fast, shorter).is_err())
+            .find(|shorter| run(clocks, shorter).is_err())
         {
             history = shorter;
         }
-        panic!("{about}: {:?} by {history:?}, clocks {fast:03b}", run(fast, &history));
+        panic!("{about}: {:?} by {history:?}, {clocks:?}", run(clocks, &history));
     }
 }
 
@@ -471,6 +497,7 @@ fn histories() -> Vec<(&'static str, Vec<Event>)> {
         ("own line", led(&OWN_LINE)),
         ("other term", led(&OTHER_TERM)),
         ("asked", led(&ASKED)),
+        ("stood still", led(&STOOD_STILL)),
         ("birth", BIRTH.to_vec()),
     ]
 }
@@ -478,7 +505,9 @@ fn histories() -> Vec<(&'static str, Vec<Event>)> {
 #[test]
 fn no_lease_ends_early_in_the_known_bad_histories() {
     for (name, history) in histories() {
-        (0..1 << NODES).for_each(|fast| holds(name, fast, history.clone()));
+        for capped in 0..1 << NODES {
+            (0..1 << NODES).for_each(|fast| holds(name, Clocks { fast, capped }, history.clone()));
+        }
     }
 }
 
@@ -497,7 +526,8 @@ fn no_lease_ends_early_in_random_variations_of_them() {
                     _ => history.insert(at, random_event(&mut rng)),
                 }
             }
-            holds(&format!("seed {seed}"), rng.random_range(0..1 << NODES), history);
+            let [fast, capped] = [(); 2].map(|()| rng.random_range(0..1 << NODES));
+            holds(&format!("seed {seed}"), Clocks { fast, capped }, history);
         }
     }
 }

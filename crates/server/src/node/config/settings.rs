@@ -206,9 +206,21 @@ settings! {
         /// Interval between purges of expired records; 0 disables them
         #[arg(value_name = "MS")]
         purge_interval_ms: Option<u64> = millis(network().purge_interval);
-        /// Interval at which an idle leader writes cluster time to the log; 0 disables it
+        /// Interval at which an idle leader writes cluster time to the log; 0 disables it, and
+        /// cluster time then continues in an outage
         #[arg(value_name = "MS")]
         idle_tick_ms: Option<u64> = 2000;
+        /// Let leases and TTLs expire while the cluster cannot commit. Locks are then free sooner
+        /// after an outage, but more actions run twice. Give all nodes the same value
+        #[arg(
+            value_name = "BOOL",
+            num_args = 0..=1,
+            require_equals = true,
+            default_missing_value = "true",
+            value_parser = input::switch
+        )]
+        #[serde(deserialize_with = "switch_in_file")]
+        expire_in_outages: Option<bool> = false;
         /// Log entries between snapshots
         #[arg(value_name = "N")]
         snapshot_entries: Option<u64> = network().snapshot_entries;

@@ -1,7 +1,6 @@
 //! The routes that show and change the cluster itself.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -53,7 +52,7 @@ pub(super) async fn status(
         let ms = |id| u32::try_from(app.measured.round_trip(id)?.as_millis()).ok();
         let round_trips = others.filter_map(|id| Some((id, ms(id)?))).collect();
         // A leader also counts as full while its majority has no space.
-        let is_full = app.router.gate.disk_full.load(Ordering::Relaxed);
+        let is_full = app.router.gate.disk_full.is_full();
         let mut measured =
             Measurements::new(round_trips, Vec::from_iter(is_full.then_some(status.id)));
         measured.health = app.board.health();
