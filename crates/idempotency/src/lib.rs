@@ -155,6 +155,7 @@ mod exclude;
 mod fingerprint;
 mod key;
 mod layer;
+mod outage;
 mod problem;
 mod run;
 mod service;

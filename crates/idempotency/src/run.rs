@@ -17,6 +17,7 @@ use tower_service::Service;
 use tracing::{Instrument as _, debug, warn};
 
 use crate::body::{Gathered, ReplyBody, gather};
+use crate::outage;
 use crate::problem::Problem;
 use crate::settings::{RetryIf, Settings, guarded};
 use crate::status;
@@ -107,7 +108,8 @@ async fn conclude<S, B, R>(
             };
             drop(answer.send(Ok(Ok(response))));
             lease.end_on_drop(Cause::Unsure);
-            match watch.until_whole(settings.disconnect_timeout.unwrap_or(settings.lease)).await {
+            let sending = watch.until_whole(settings.disconnect_timeout.unwrap_or(settings.lease));
+            match Box::pin(outage::renewing(settings, &lease, sending)).await {
                 Ok(()) => _ = record(settings, &lease, payload).await,
                 Err(cause) => end(lease, cause).await,
             }
@@ -208,6 +210,9 @@ where
         };
         judge(settings, response, is_head).await
     };
+    if settings.survives_outage {
+        return Box::pin(outage::run(settings, lease, handled)).await;
+    }
     handle.run(handled).await
 }
 

@@ -73,6 +73,7 @@ pub(crate) struct Settings {
     pub(crate) is_required: bool,
     pub(crate) is_strict: bool,
     pub(crate) returns_early: bool,
+    pub(crate) survives_outage: bool,
     pub(crate) lease: Duration,
     pub(crate) ttl: Duration,
     pub(crate) wait: Duration,
@@ -140,6 +141,7 @@ impl IdempotencyBuilder {
             is_required: true,
             is_strict: false,
             returns_early: false,
+            survives_outage: false,
             lease: Duration::from_millis(LEASE_MS),
             ttl: Duration::from_millis(TTL_MS),
             wait: Duration::from_millis(WAIT_MS),
@@ -248,6 +250,14 @@ impl IdempotencyBuilder {
     /// default the body is not buffered.
     pub fn buffer_unstored(mut self) -> Self {
         self.0.buffers_unstored = true;
+        self
+    }
+
+    /// Lets a handler continue after its lease has expired by this process's clock, until the cluster
+    /// refuses its token. This is public only for the proxy, which cannot stop its service.
+    #[doc(hidden)]
+    pub fn survive_outage(mut self, survives: bool) -> Self {
+        self.0.survives_outage = survives;
         self
     }
 

@@ -94,6 +94,7 @@ impl Covered {
             })
             .methods(route.methods)
             .lease(route.lease)
+            .survive_outage(route.survives_outage)
             .ttl(route.ttl)
             .wait(route.wait)
             .request_limit(route.max_body)

@@ -80,6 +80,8 @@ pub struct Route {
     pub wait: Duration,
     /// Time for the upstream's whole response.
     pub timeout: Duration,
+    /// Whether a request continues when no heartbeat succeeds, until the cluster refuses its token.
+    pub survives_outage: bool,
     /// Largest body of a request, in bytes.
     pub max_body: usize,
     /// Most requests that run or wait at a time.
@@ -125,6 +127,7 @@ impl Route {
             ttl,
             wait,
             timeout: Duration::from_secs(60),
+            survives_outage: false,
             max_body,
             max_running: RUNNING,
             key_header: IDEMPOTENCY_KEY,

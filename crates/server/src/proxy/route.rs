@@ -40,6 +40,10 @@ pub(super) struct RouteSettings {
     /// Timeout for the upstream's complete response [default: 60s]
     #[arg(long, value_name = "DURATION")]
     timeout: Option<String>,
+    /// In a cluster outage, keep waiting for the upstream until --timeout and store its response,
+    /// instead of giving up before the lease expires
+    #[arg(long)]
+    survive_outage: bool,
     /// Maximum request body size [default: 1048576; 25 MiB for webhooks other than hmac]
     #[arg(long, value_name = "BYTES")]
     max_body: Option<usize>,
@@ -173,6 +177,7 @@ impl RouteSettings {
         route.ttl = duration("ttl", &self.ttl)?.unwrap_or(route.ttl);
         route.wait = duration("wait", &self.wait)?.unwrap_or(route.wait);
         route.timeout = duration("timeout", &self.timeout)?.unwrap_or(route.timeout);
+        route.survives_outage = self.survive_outage;
         route.max_body = self.max_body.unwrap_or(route.max_body);
         route.max_running = self.max_running.unwrap_or(route.max_running);
         route.key_header = parsed("key_header", &self.key_header)?.unwrap_or(route.key_header);
