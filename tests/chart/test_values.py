@@ -131,6 +131,14 @@ def test_a_site_advertises_its_own_names_and_counts_all_voters(desk: Workstation
     assert "--rpc=tenure-0.eu.tenure.example.com:7701" in restore
 
 
+def test_leases_expire_in_outages_only_on_request(desk: Workstation) -> None:
+    assert "TENURE_EXPIRE_IN_OUTAGES" not in settings(
+        objects(desk.run(site(desk, "site.voters=0")))
+    )
+    named = objects(desk.run(site(desk, "settings.expire_in_outages=true")))
+    assert settings(named)["TENURE_EXPIRE_IN_OUTAGES"] == "true"
+
+
 def test_voting_sites_expect_each_other_and_keep_source_addresses(desk: Workstation) -> None:
     named = objects(desk.run(site(desk, "site.founder=true")))
     assert settings(named)["TENURE_WAIT_FOR_VOTERS"] == "true"

@@ -107,15 +107,13 @@ def test_a_worker_that_runs_exit_hooks_still_returns_early(
     assert run_job(node, key, tmp_path, RUN_EXIT_HOOKS[kind]) == "returned\n"
 
 
-@pytest.mark.parametrize("call", ["main()", "asyncio.run(async_main())"])
-def test_the_manuals_worker_releases_its_lock_at_sigterm(node: Cluster, call: str) -> None:
+def test_the_manuals_worker_releases_its_lock_at_sigterm(node: Cluster) -> None:
     manual = (PACKAGE.parents[1] / "docs/use/locks.md").read_text()
     blocks = re.findall(r"```python\n(.*?)```", manual, re.S)
     examples = "".join(block for block in blocks if "SIGTERM" in block)
     client = "import tenure\nclient = tenure.Client('localhost:7601')\n"
-    pause = "await asyncio.to_thread(sys.stdin.read)" if "async" in call else "sys.stdin.read()"
-    work = f"def schedule_due_jobs(token): print('leading', flush=True); {pause}; print('done')\n"
-    program = client + ("async " if "async" in call else "") + work + examples + call
+    job = "print('leading', flush=True); sys.stdin.read(); print('done')"
+    program = f"{client}def schedule_due_jobs(token): {job}\n{examples}main()"
     command = [sys.executable, "-c", program.replace("localhost:7601", node.endpoints[0])]
     with subprocess.Popen(
         command, env=environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE

@@ -28,7 +28,8 @@ resources:
 storage:
   size: 20Gi
   className: ""
-# Further settings of `tenure server`, like `profile: wan` or `max_result_size: ["*=16KiB"]`.
+# Further settings of `tenure server`, like `profile: wan`, `expire_in_outages: true` or
+# `max_result_size: ["*=16KiB"]`.
 settings: {}
 # `file` is audit.log on each node's volume. `stdout` is for your log collector.
 auditLog: file

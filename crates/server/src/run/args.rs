@@ -46,7 +46,7 @@ pub(crate) struct Args {
     #[arg(long)]
     holder: Option<String>,
     /// Lease duration, renewed while the command runs. Other callers wait this long if this process
-    /// dies. A cluster outage this long, minus the time to stop the command, stops the command
+    /// dies. The command survives a cluster outage of half this, minus the time to stop it
     #[arg(long, value_name = "DURATION", default_value_t = Millis(LEASE_DEFAULT_MS))]
     lease: Millis,
     /// How long the result is kept [default: 24h, or twice --every if that is longer]
