@@ -17,27 +17,34 @@ concurrency:
 
 jobs:
   # A tag and the weekly run get one job per shard. Any other change gets one plain run.
+  # The weekly run also tries new seeds, and checks that the tests find the seeded bugs.
   plan:
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     outputs:
-      shards: ${{ steps.list.outputs.shards || '[""]' }}
+      commands: ${{ steps.list.outputs.commands || '[".ci/run"]' }}
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - id: list
         if: github.ref_type == 'tag' || github.event_name == 'schedule'
-        run: echo "shards=$(grep -o '^[a-z][^ ]*' .ci/shards | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+        shell: bash
+        run: |
+          .ci/run --list | sed 's|^|.ci/run --full |' >commands
+          if [ "$GITHUB_EVENT_NAME" = schedule ]; then
+            printf '%s\n' .ci/new-seeds 'jepsen/matrix --jobs 3 --rings '{tests,runs} >>commands
+          fi
+          echo "commands=$(jq -Rnc '[inputs]' commands)" >>"$GITHUB_OUTPUT"
 
   ci:
     needs: plan
     strategy:
       fail-fast: false
       matrix:
-        shard: ${{ fromJSON(needs.plan.outputs.shards) }}
+        command: ${{ fromJSON(needs.plan.outputs.commands) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ startsWith(matrix.command, '.ci/run') && 90 || 180 }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -59,12 +66,24 @@ jobs:
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       # In a user namespace, root has no rights to another user's files.
       - run: sudo chown -R root . && chmod o+rx ~ && mkdir -p ~/.cache/tenure && sudo chown -R root ~/.cache/tenure
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run ${SHARD:+--full "$SHARD"}
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash -c "$JOB"
         env:
-          SHARD: ${{ matrix.shard }}
+          JOB: ${{ matrix.command }}
       # The cache is saved without root.
       - if: always()
         run: sudo chown -R "$USER" . ~/.cache/tenure ~/.cargo
+      # A seed does not fix the timing of real processes, so their histories are the evidence.
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: jepsen-${{ strategy.job-index }}
+          path: |
+            jepsen/store/**/*.json*
+            jepsen/store/**/*.html
+            jepsen/store/**/node-*.log
+            jepsen/store/**/nemesis.log
+          if-no-files-found: ignore
+          overwrite: true
 
   advisories:
     if: github.ref_type == 'tag'
