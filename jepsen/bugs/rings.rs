@@ -61,7 +61,7 @@ const fn simulated(test: &'static str) -> Ring {
 }
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 80] = [
+pub(crate) const BUGS: [Bug; 81] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -537,6 +537,11 @@ pub(crate) const BUGS: [Bug; 80] = [
         number: 80,
         name: "founder-grants-alone",
         rings: &[simulated("a_second_founder_grants_nothing_and_is_reported")],
+    },
+    Bug {
+        number: 81,
+        name: "time-runs-in-outage",
+        rings: &[simulated("only_a_dead_holder_loses_its_lease_in_an_outage")],
     },
 ];
 
