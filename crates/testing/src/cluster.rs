@@ -11,6 +11,7 @@ use tenure_state_machine::At;
 use crate::control::start::{Layout, StartError};
 use crate::control::{Control, LeaderFault};
 use crate::fault::Fault;
+use crate::ports::Exchange;
 
 /// A cluster in the process of a test. It ends when this is dropped.
 ///
@@ -35,7 +36,8 @@ impl TestCluster {
     /// Returns a builder for a test cluster with custom settings.
     pub fn builder() -> Builder {
         let address = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        Builder(Layout { nodes: 1, is_manual: false, address, base_port: None })
+        let (is_manual, is_recording) = (false, false);
+        Builder(Layout { nodes: 1, is_manual, is_recording, address, base_port: None })
     }
 
     /// A client that knows all nodes.
@@ -119,6 +121,13 @@ impl TestCluster {
         self.control.ports.faults.clear();
     }
 
+    /// Returns the requests and responses since the last call, in the order in which they ended.
+    /// There are none without [`Builder::record_exchanges`].
+    #[must_use]
+    pub fn take_exchanges(&self) -> Vec<Exchange> {
+        self.control.ports.take_exchanges()
+    }
+
     /// Simulates a power failure of the leader, and returns its node ID. The node restarts after
     /// one second, and loses its unsynced writes.
     pub async fn crash_leader(&self) -> u64 {
@@ -163,6 +172,12 @@ impl Builder {
     /// Time stands still until [`TestCluster::advance`] moves it.
     pub fn manual_time(mut self) -> Self {
         self.0.is_manual = true;
+        self
+    }
+
+    /// Keeps each request for a record, with its response, for [`TestCluster::take_exchanges`].
+    pub fn record_exchanges(mut self) -> Self {
+        self.0.is_recording = true;
         self
     }
 

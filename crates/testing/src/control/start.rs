@@ -22,6 +22,8 @@ const RPC_ABOVE: u16 = 100;
 pub(crate) struct Layout {
     pub(crate) nodes: u64,
     pub(crate) is_manual: bool,
+    /// Whether the ports record what clients ask and hear.
+    pub(crate) is_recording: bool,
     pub(crate) address: IpAddr,
     /// HTTP ports are this port plus the id of a node. None means any free ports.
     pub(crate) base_port: Option<u16>,
@@ -73,7 +75,8 @@ impl Control {
         let opened = try_join_all((1..=layout.nodes).map(|id| open(&layout, id))).await?;
         let clocks = Clocks::default();
         clocks.follow_time(!layout.is_manual);
-        let ports = Arc::new(Ports::new(clocks.new_clock(0)));
+        let new_ports = if layout.is_recording { Ports::recording } else { Ports::new };
+        let ports = Arc::new(new_ports(clocks.new_clock(0)));
         let links = Links::with_faults(Arc::clone(&ports));
         let (mut addresses, mut listeners) = (BTreeMap::new(), Vec::new());
         for (id, Opened { http, rpc }) in (1..).zip(opened) {

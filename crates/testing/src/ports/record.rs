@@ -1,4 +1,5 @@
-//! What clients asked, and what they heard. Only the ports of a [`Front`](crate::Front) record it.
+//! What clients asked, and what they heard. A [`Front`](crate::Front) always records it, and a test
+//! cluster on request.
 
 use std::sync::Arc;
 
