@@ -20,7 +20,7 @@ use crate::cli::{
     records, recover, restore, test, top,
 };
 use crate::common::output::{self, Format};
-use crate::dev::{self, bench, chaos, demo, replay};
+use crate::dev::{self, bench, chaos, crash_test, demo, replay};
 use crate::doctor;
 use crate::init::{self, cert};
 use crate::kubernetes;
@@ -200,13 +200,23 @@ pub(crate) enum Command {
     /// lost, even if they were acknowledged. Stop all nodes, run `tenure recover inspect` on each
     /// survivor, and recover from the one with the highest last log ID.
     Recover(recover::Args),
+    /// Crash your service at each step of a request, and check for repeated or lost effects
+    ///
+    /// Starts a test cluster, and runs CMD with TENURE_ENDPOINTS and PORT set. Requests without a
+    /// fault show the steps and effects of a request. Then each trial sends a fresh key, breaks one
+    /// step, retries as a good caller does, and counts the effects. The service needs no changes.
+    ///
+    /// The requests are real, and their effects stay: use a test database.
+    #[command(after_help = crash_test::AFTER_HELP)]
+    CrashTest(Box<crash_test::Args>),
     /// Advance a test cluster's clock and inject faults (see `tenure dev --test`)
     Test(test::Args),
     /// Inject faults, and check your service for duplicate or missing side effects
     ///
     /// Starts three nodes, and runs CMD with TENURE_ENDPOINTS and TENURE_HTTP set. Faults follow a
     /// schedule derived from the seed. For each side effect, CMD must append a line of JSON to the
-    /// file named by TENURE_EFFECTS: {"scope": .., "key": .., "token": ..}.
+    /// file named by TENURE_EFFECTS: {"scope": .., "key": .., "token": ..}. A run checks one kind
+    /// of effect, so an action must report only one. CMD is never killed: see `tenure crash-test`.
     ///
     /// CMD generates its own load: it should deliver each key to several workers, with leases of a
     /// few seconds. CMD is stopped if it is still running one minute after the last fault.
@@ -264,7 +274,7 @@ impl Cli {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         let format = self.output;
         match self.command {
-            Command::Run(_) | Command::Chaos(_) if !CAN_WATCH => {
+            Command::Run(_) | Command::CrashTest(_) | Command::Chaos(_) if !CAN_WATCH => {
                 output::say(
                     "tenure: this command needs Linux: on other systems it cannot guarantee that \
                      CMD and all its processes stop",
@@ -301,6 +311,7 @@ impl Cli {
             Command::Restore(args) => block_on(Threads::One, args.run(format)),
             Command::Recover(args) => block_on(Threads::Many, args.run(format)),
             Command::Test(args) => block_on(Threads::One, args.run(format)),
+            Command::CrashTest(args) => block_on(Threads::One, crash_test::run(*args, format)),
             Command::Chaos(args) => block_on(Threads::Many, chaos::run(args, format)),
             Command::Bench(args) => block_on(Threads::Many, bench::run(args, format)),
             Command::Replay => {

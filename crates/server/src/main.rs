@@ -12,7 +12,8 @@
 //! - `init`: makes a secured cluster, and renews its certificates
 //! - `kubernetes`: the entry points of the Helm chart's containers
 //! - `doctor`: checks a node and its machine
-//! - `dev`: clusters on one machine, for `dev`, `demo`, `chaos` and `bench`; and `replay`
+//! - `dev`: clusters on one machine, for `dev`, `demo`, `crash-test`, `chaos` and `bench`; and
+//!   `replay`
 //! - `commands`: the list of all commands, and their exit codes
 
 use std::process::ExitCode;

@@ -22,7 +22,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Commands for security", &["init", "cert", "credential", "admin-credential", "log-name"]),
-    ("Commands for tests", &["test", "chaos", "bench", "replay"]),
+    ("Commands for tests", &["crash-test", "test", "chaos", "bench", "replay"]),
 ];
 
 /// The flags of a node that `-h` shows. `--help` shows all.

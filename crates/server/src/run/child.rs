@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::exec;
 use super::group::Group;
@@ -79,6 +79,17 @@ impl Child {
         allowed: Duration,
         recording: Recording,
     ) -> Result<Self, NotStarted> {
+        Self::start_into(program, allowed, recording, io::stdout(), io::stderr())
+    }
+
+    /// As [`Child::start`], but passes the command's outputs on to `out` and `err`.
+    pub(crate) fn start_into(
+        program: &Program,
+        allowed: Duration,
+        recording: Recording,
+        out: impl io::Write + Send + 'static,
+        err: impl io::Write + Send + 'static,
+    ) -> Result<Self, NotStarted> {
         let Launched { process, group, watcher, stdout, stderr, mark } =
             launch::launch(program, allowed)?;
         let kept = Arc::new(Mutex::new(Kept { recording, code: None, failure: None }));
@@ -102,7 +113,7 @@ impl Child {
                 keep.lock().recording.push(Stream::Out, chunk);
                 true
             };
-            relay(&*stdout, io::stdout(), keep);
+            relay(&*stdout, out, keep);
         });
         let keep = Arc::clone(&kept);
         part(&ends, move || {
@@ -115,7 +126,7 @@ impl Child {
                 kept.recording.push(Stream::Err, chunk);
                 true
             };
-            relay(&*stderr, io::stderr(), keep);
+            relay(&*stderr, err, keep);
         });
         let command = program.command.clone();
         Ok(Self {
@@ -138,7 +149,13 @@ impl Child {
 
     /// Whether the first process of the command has exited with 0.
     pub(crate) fn has_succeeded(&self) -> bool {
-        self.kept.lock().code == Some(0)
+        self.exit_code() == Some(0)
+    }
+
+    /// The exit code of the command's first process. `None` while it runs, or if its watcher has
+    /// killed it.
+    pub(crate) fn exit_code(&self) -> Option<u8> {
+        self.kept.lock().code
     }
 
     /// Whether no process holds the outputs open. Their last bytes may still wait for a reader.
@@ -207,6 +224,17 @@ impl Child {
         self.watcher.end();
         let _ = timeout(KILLED_WITHIN, self.ended()).await;
         self.leave().await;
+    }
+
+    /// Kills the command and all its descendants at once, and blocks until they have ended.
+    pub(crate) fn kill(&mut self) {
+        // The watcher kills parents first. Their children must not notice that and react.
+        self.pause();
+        self.watcher.end();
+        let deadline = Instant::now() + WATCHER_ENDS_WITHIN;
+        while matches!(self.process.try_wait(), Ok(None)) && Instant::now() < deadline {
+            std::thread::sleep(LOOK);
+        }
     }
 
     /// Stops the command, which then counts as ended with `code`.

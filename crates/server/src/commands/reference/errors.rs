@@ -40,7 +40,7 @@ fn advice(code: Code) -> &'static str {
         }
         Code::ShuttingDown => "Retry on another node",
         Code::Restoring => {
-            "[The hold](../operate/backup.md#restore) ends after `Retry-After` seconds"
+            "[The hold](../operate/disaster-recovery.md#after-a-restore-or-recovery) ends after `Retry-After` seconds"
         }
         Code::OutcomeUnknown => "Retry with the same attempt or token",
         Code::StorageFull => "See [the runbook](../operate/runbook.md#a-disk-is-almost-full)",
@@ -104,7 +104,7 @@ error types.
 {exit_codes}
 ```
 
-[`tenure chaos`](../use/testing.md#a-whole-service-under-faults) has its own exit codes. `tenure doctor`
+[`tenure crash-test`](../use/crash-test.md) and [`tenure chaos`](../use/testing.md#a-whole-service-under-faults) have their own exit codes. `tenure doctor`
 exits with 1 if it finds a problem.
 "
     );

@@ -1,0 +1,169 @@
+//! `--api`: forwards to the user's mock of an HTTP API, records its writes, and breaks one of them.
+
+mod provider;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use anyhow::bail;
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+use tokio::time::Instant;
+
+use super::http::{BODY_BYTES, IDEMPOTENCY_KEY};
+use super::plan::ApiFault;
+use super::routes::{Route, Write};
+use super::values::Values;
+pub(super) use provider::Handled;
+use provider::{Provider, error};
+
+#[derive(Debug)]
+pub(super) struct Api {
+    pub(super) address: SocketAddr,
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    provider: Provider,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// All keys of the run. The last is the current one.
+    keys: Vec<Values>,
+    calls: Vec<Call>,
+    trap: Option<Trap>,
+}
+
+/// An attempt to write.
+#[derive(Debug, Clone)]
+pub(super) struct Call {
+    key: Option<String>,
+    pub(super) at: Instant,
+    pub(super) write: Write,
+    /// None if the fault was a 500.
+    pub(super) handled: Option<Handled>,
+    pub(super) fault: Option<ApiFault>,
+}
+
+/// Breaks every call to a route but the first `skip`, because SDKs retry by themselves.
+#[derive(Debug)]
+pub(super) struct Trap {
+    pub(super) known: Vec<Route>,
+    pub(super) route: Route,
+    pub(super) skip: usize,
+    pub(super) fault: ApiFault,
+}
+
+impl Api {
+    /// Listens on loopback until the runtime ends.
+    pub(super) async fn open(mock: String) -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let shared = Arc::new(Shared { provider: Provider::new(mock), state: Mutex::default() });
+        let api = Self { address: listener.local_addr()?, shared: Arc::clone(&shared) };
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                let shared = Arc::clone(&shared);
+                let serve = service_fn(move |request| Arc::clone(&shared).serve(request));
+                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), serve));
+            }
+        });
+        Ok(api)
+    }
+
+    /// Calls belong to this key from now on, unless they name an earlier key.
+    pub(super) fn begin(&self, values: &Values) {
+        self.shared.state.lock().keys.push(values.clone());
+    }
+
+    pub(super) fn set_trap(&self, trap: Option<Trap>) {
+        self.shared.state.lock().trap = trap;
+    }
+
+    pub(super) fn calls(&self, values: &Values) -> Vec<Call> {
+        let state = self.shared.state.lock();
+        state.calls.iter().filter(|call| call.key.as_ref() == Some(&values.key)).cloned().collect()
+    }
+
+    /// The calls that have had an effect.
+    pub(super) fn writes(&self, values: &Values) -> Vec<Write> {
+        let calls = self.calls(values).into_iter();
+        calls.filter(|call| call.handled == Some(Handled::Written)).map(|call| call.write).collect()
+    }
+}
+
+impl Shared {
+    /// An error closes the connection without a response.
+    async fn serve(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> anyhow::Result<Response<Full<Bytes>>> {
+        let (head, body) = request.into_parts();
+        let body = Limited::new(body, BODY_BYTES).collect().await;
+        let request =
+            Request::from_parts(head, body.map_err(anyhow::Error::from_boxed)?.to_bytes());
+        if request.method().is_safe() {
+            return Ok(self.provider.forward(request).await.map(Full::new));
+        }
+        // A provider finishes a write although its caller has died.
+        let (response, fault) = tokio::spawn(async move { self.write(request).await }).await?;
+        match fault {
+            None | Some(ApiFault::Error) => Ok(response.map(Full::new)),
+            Some(ApiFault::LoseResponse) => bail!("the response is lost"),
+            Some(ApiFault::Kill) => std::future::pending().await,
+        }
+    }
+
+    async fn write(&self, request: Request<Bytes>) -> (Response<Bytes>, Option<ApiFault>) {
+        let (method, path) = (request.method().to_string(), request.uri().path().to_owned());
+        let write = Write { method, path };
+        let (key, fault) = self.state.lock().admit(&request, &write);
+        let (response, handled) = if fault == Some(ApiFault::Error) {
+            (error(StatusCode::INTERNAL_SERVER_ERROR, "api_error", "an injected fault"), None)
+        } else {
+            let (response, handled) = self.provider.write(request).await;
+            (response, Some(handled))
+        };
+        self.state.lock().calls.push(Call { key, at: Instant::now(), write, handled, fault });
+        (response, fault)
+    }
+}
+
+impl State {
+    /// The key to which a call belongs, and the fault that it meets.
+    fn admit(
+        &mut self,
+        request: &Request<Bytes>,
+        write: &Write,
+    ) -> (Option<String>, Option<ApiFault>) {
+        let uri = request.uri().to_string();
+        let header = request.headers().get(IDEMPOTENCY_KEY).map(|key| key.as_bytes());
+        let parts = [uri.as_bytes(), header.unwrap_or_default(), request.body()];
+        let named = self.keys.iter().rfind(|key| parts.iter().any(|part| key.occur_in(part)));
+        let current = self.keys.last().map(|values| values.key.clone());
+        let key = named.map(|values| values.key.clone()).or(current.clone());
+        let trap = self.trap.as_mut().filter(|_| key == current);
+        (key, trap.and_then(|trap| trap.meet(write)))
+    }
+}
+
+impl Trap {
+    fn meet(&mut self, write: &Write) -> Option<ApiFault> {
+        if Route::of(write, &self.known) != self.route {
+            return None;
+        }
+        let is_due = self.skip == 0;
+        self.skip = self.skip.saturating_sub(1);
+        is_due.then_some(self.fault)
+    }
+}

@@ -1,0 +1,137 @@
+//! The processes of a run: the service, and the user's shell commands. None outlives its owner.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use super::values::{BEFORE_VARIABLE, Values};
+use crate::run::child::Child;
+use crate::run::launch::Program;
+use crate::run::recording::Recording;
+
+/// Longer than any run.
+const FOR_EVER: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// How much of an output is kept, in bytes.
+const KEPT: usize = 64 * 1024;
+/// How many lines of an output an error quotes.
+const QUOTED_LINES: usize = 8;
+
+/// Environment variables beside the inherited ones. Those without a value are removed.
+pub(super) type Variables = BTreeMap<String, Option<String>>;
+
+/// A running command. Dropping it kills all its descendants with SIGKILL, and waits for their end.
+#[derive(Debug)]
+pub(super) struct Process(Child);
+
+impl Process {
+    pub(super) fn start(
+        command: Vec<OsString>,
+        variables: Variables,
+        [stdout, stderr]: [Output; 2],
+    ) -> anyhow::Result<Self> {
+        let stdin = Some(Arc::new(File::open("/dev/null").context("cannot open /dev/null")?));
+        let program = Program { command, variables, stdin, shares_terminal: false };
+        Ok(Self(Child::start_into(&program, FOR_EVER, Recording::new(0), stdout, stderr)?))
+    }
+
+    /// The exit code of the first process. None while it runs.
+    pub(super) fn exit_code(&self) -> Option<u8> {
+        self.0.exit_code()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.0.kill();
+    }
+}
+
+/// Keeps the end of an output, and may copy all of it to a file.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Output {
+    end: Arc<Mutex<VecDeque<u8>>>,
+    copy: Option<Arc<File>>,
+}
+
+impl Output {
+    pub(super) fn with_copy(copy: Option<File>) -> Self {
+        Self { copy: copy.map(Arc::new), ..Self::default() }
+    }
+
+    fn text(&self) -> String {
+        String::from_utf8_lossy(self.end.lock().make_contiguous()).trim().to_owned()
+    }
+
+    /// The last lines, each indented on a new line.
+    pub(super) fn quoted(&self) -> String {
+        let text = self.text();
+        let lines = text.lines().skip(text.lines().count().saturating_sub(QUOTED_LINES));
+        lines.flat_map(|line| ["\n    | ", line]).collect()
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut end = self.end.lock();
+        end.extend(bytes);
+        let excess = end.len().saturating_sub(KEPT);
+        end.drain(..excess);
+        self.copy.as_deref().map_or(Ok(()), |mut copy| copy.write_all(bytes))?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Runs the user's shell commands.
+#[derive(Debug)]
+pub(super) struct Shell {
+    pub(super) variables: Variables,
+    pub(super) patience: Duration,
+}
+
+impl Shell {
+    /// Runs the command of a flag, and returns what it has printed.
+    pub(super) async fn run(
+        &self,
+        flag: &str,
+        template: &str,
+        values: &Values,
+    ) -> anyhow::Result<String> {
+        let mut variables = self.variables.clone();
+        variables.insert(BEFORE_VARIABLE.to_owned(), Some(values.before.clone()));
+        let command = ["sh".into(), "-c".into(), values.command(template).into()].into();
+        let (stdout, stderr) = (Output::default(), Output::default());
+        let mut process = Process::start(command, variables, [stdout.clone(), stderr.clone()])
+            .with_context(|| format!("cannot run {flag}"))?;
+        if timeout(self.patience, process.0.ended()).await.is_err() {
+            bail!("{flag} did not finish within --patience: run it by hand{}", stderr.quoted());
+        }
+        match process.exit_code() {
+            Some(0) if stdout.end.lock().len() < KEPT => Ok(stdout.text()),
+            Some(0) => bail!("{flag} must print less than {KEPT} bytes"),
+            Some(code) => bail!("{flag} exited with {code}: run it by hand{}", stderr.quoted()),
+            None => bail!("{flag} was killed"),
+        }
+    }
+
+    pub(super) async fn number(
+        &self,
+        flag: &str,
+        template: &str,
+        values: &Values,
+    ) -> anyhow::Result<u64> {
+        let printed = self.run(flag, template, values).await?;
+        let number = printed.parse().ok();
+        number.with_context(|| format!("{flag} must print only a number, not \"{printed:.80}\""))
+    }
+}

@@ -1,0 +1,179 @@
+//! One key: its deliveries, and the retries of a good caller.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use tokio::time::{Instant, sleep};
+
+use super::http::{Answer, Reply};
+use super::rig::{POLL, Rig};
+use super::values::Values;
+
+/// The pause before a retry doubles up to this.
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
+/// A caller gives up after this many 500s. Each stale connection of a pool may cause one.
+const ERRORS_MAX: usize = 30;
+/// How long `--before` is retried after a start. A proxy may listen before its upstream does.
+const BEFORE_RETRIED_FOR: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+pub(super) struct Request<'a> {
+    pub(super) rig: &'a Rig<'a>,
+    pub(super) values: Values,
+    replies: RefCell<Vec<Reply>>,
+    /// What the test has done and seen, for the story.
+    pub(super) notes: RefCell<Vec<(Instant, String)>>,
+    deliveries_running: Cell<usize>,
+    pub(super) awaits_operator: Cell<bool>,
+}
+
+impl<'a> Request<'a> {
+    /// Draws a key, runs `--before`, and checks that the key has no effects yet.
+    pub(super) async fn new(rig: &'a Rig<'a>) -> anyhow::Result<Self> {
+        rig.listening().await?;
+        let mut values = Values::fresh(rig.port);
+        if let Some(command) = &rig.args.before {
+            let deadline = Instant::now() + BEFORE_RETRIED_FOR.min(rig.patience);
+            values.before = loop {
+                match rig.shell.run("--before", command, &values).await {
+                    Err(_) if rig.is_cold.get() && Instant::now() < deadline => {
+                        rig.service.check()?;
+                        sleep(RETRY_PAUSE_MAX).await;
+                    }
+                    printed => break printed?,
+                }
+            };
+        }
+        for (number, count) in (1..).zip(rig.counts(&values).await?) {
+            ensure!(
+                count == 0,
+                "--count {number} printed {count} before the request. It must select by {{key}} or \
+                 {{number}}, and so print 0"
+            );
+        }
+        rig.apis.values().for_each(|api| api.begin(&values));
+        rig.cluster.forget_exchanges();
+        let (replies, notes, deliveries_running, awaits_operator) = Default::default();
+        Ok(Self { rig, values, replies, notes, deliveries_running, awaits_operator })
+    }
+
+    pub(super) fn note(&self, text: impl Into<String>) {
+        self.notes.borrow_mut().push((Instant::now(), text.into()));
+    }
+
+    /// The final responses so far.
+    pub(super) fn answers(&self) -> Vec<Answer> {
+        let answer = |reply: &Reply| match reply {
+            Reply::Final(answer) => Some(answer.clone()),
+            Reply::None | Reply::Retry(_) => None,
+        };
+        self.replies.borrow().iter().filter_map(answer).collect()
+    }
+
+    pub(super) fn last_reply(&self) -> Option<Reply> {
+        self.replies.borrow().last().cloned()
+    }
+
+    pub(super) fn is_being_delivered(&self) -> bool {
+        self.deliveries_running.get() > 0
+    }
+
+    /// Sends the request or the message once. Returns whether the caller is done, as the producer
+    /// of a message always is.
+    pub(super) async fn deliver(&self, limit: Duration) -> anyhow::Result<bool> {
+        self.deliveries_running.update(|running| running + 1);
+        let is_done = self.send(&self.values.next_attempt(), limit).await;
+        self.deliveries_running.update(|running| running - 1);
+        is_done
+    }
+
+    async fn send(&self, values: &Values, limit: Duration) -> anyhow::Result<bool> {
+        let Some(http) = &self.rig.http else {
+            self.note("producer: sends the message");
+            let command = self.rig.args.send.as_deref().unwrap_or_default();
+            return self.rig.shell.run("--send", command, values).await.map(|_| true);
+        };
+        let reply = http.send(values, limit).await?;
+        self.note(match &reply {
+            Reply::Retry(answer) => format!("caller: gets {}", answer.status),
+            Reply::None | Reply::Final(_) => format!("caller: gets {reply}"),
+        });
+        let is_done = matches!(reply, Reply::Final(_));
+        self.replies.borrow_mut().push(reply);
+        Ok(is_done)
+    }
+
+    /// What `--pending` prints, or 0 without that flag.
+    pub(super) async fn pending(&self) -> anyhow::Result<u64> {
+        let Some(command) = &self.rig.args.pending else { return Ok(0) };
+        self.rig.shell.number("--pending", command, &self.values).await
+    }
+
+    /// Looks twice, because a broker may count a message nowhere while it hands it to a worker.
+    pub(super) async fn is_queue_empty(&self) -> anyhow::Result<bool> {
+        Ok(self.pending().await? == 0 && self.pending().await? == 0)
+    }
+
+    /// Retries until the caller is done and the queue is empty, or the record awaits an operator.
+    pub(super) async fn finish(&self, mut is_done: bool) -> anyhow::Result<()> {
+        let Rig { service, patience, .. } = self.rig;
+        let (deadline, mut pause) = (Instant::now() + *patience, POLL / 2);
+        loop {
+            if !is_done {
+                self.rig.listening().await?;
+                is_done = self.deliver(deadline.saturating_duration_since(Instant::now())).await?;
+            }
+            if is_done && self.is_queue_empty().await? {
+                return service.check();
+            }
+            service.check()?;
+            if self.meets_operator().await? {
+                self.awaits_operator.set(true);
+                return Ok(());
+            }
+            if !is_done && self.last_reply().and_then(|reply| reply.status()) == Some(409) {
+                self.end_leases().await?;
+            }
+            sleep(pause).await;
+            pause = RETRY_PAUSE_MAX.min(pause * 2);
+            let errors = self.replies.borrow().iter().filter(|it| it.status() == Some(500)).count();
+            if Instant::now() >= deadline || errors > ERRORS_MAX {
+                bail!("{}{}", self.why_unfinished(is_done), service.last_lines());
+            }
+        }
+    }
+
+    fn why_unfinished(&self, is_done: bool) -> String {
+        if is_done {
+            return "a message is still pending after --patience. Does the worker consume it, and \
+                    does the broker redeliver within seconds?"
+                .to_owned();
+        }
+        let replies = self.replies.borrow();
+        // The deadline may have cut the last attempt short.
+        let last = replies.iter().rfind(|reply| **reply != Reply::None).unwrap_or(&Reply::None);
+        format!("the request never finished: it got {last}. See --log, or raise --patience")
+    }
+
+    /// Whether the service was refused a record that only an operator can free.
+    async fn meets_operator(&self) -> anyhow::Result<bool> {
+        let mut refused = self.rig.cluster.exchanges();
+        refused.retain(|one| one.heard.as_ref().is_some_and(|heard| heard.word == "in_progress"));
+        if refused.is_empty() {
+            return Ok(false);
+        }
+        Ok(self.rig.cluster.awaiting_operator().await?.iter().any(|held| {
+            refused.iter().any(|one| one.scope == held.name.scope() && one.key == held.name.key())
+        }))
+    }
+
+    pub(super) async fn end_leases(&self) -> anyhow::Result<()> {
+        let at = Instant::now();
+        if let Some(skipped) = self.rig.cluster.end_leases().await? {
+            let text = format!("clock: skips {skipped:?}, and the lease expires");
+            self.notes.borrow_mut().push((at, text));
+        }
+        Ok(())
+    }
+}

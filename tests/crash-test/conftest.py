@@ -1,0 +1,86 @@
+"""A database, a broker and a payment provider's mock for each test."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import threading
+import uuid
+from collections.abc import Iterator
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import psycopg
+import pytest
+import redis
+
+from rig import CrashTest, free_port, wait_for
+from tenure import receipts
+
+TABLES = [
+    "CREATE TABLE orders (id text, number serial)",
+    "CREATE TABLE items (id text, number serial)",
+    "CREATE TABLE claims (id text PRIMARY KEY)",
+    *receipts.schema("postgresql"),
+]
+
+
+class Provider(BaseHTTPRequestHandler):
+    """Like most mocks, it ignores Idempotency-Key."""
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["Content-Length"]))
+        body = json.dumps({"object": "charge", "id": f"ch_{uuid.uuid4().hex}"}).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+@pytest.fixture(scope="session")
+def provider() -> Iterator[str]:
+    with ThreadingHTTPServer(("127.0.0.1", 0), Provider) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+@pytest.fixture(scope="session")
+def database() -> str:
+    server = f"postgresql://tenure@127.0.0.1:{os.environ['TENURE_TEST_POSTGRESQL_PORT']}"
+    name = f"shop_{uuid.uuid4().hex}"
+    with psycopg.connect(f"{server}/tenure", autocommit=True) as db:
+        db.execute(f"CREATE DATABASE {name}")
+    with psycopg.connect(f"{server}/{name}") as db:
+        for statement in TABLES:
+            db.execute(statement)
+    return f"{server}/{name}?sslmode=disable"
+
+
+@pytest.fixture
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    def create_group() -> bool:
+        with suppress(redis.ConnectionError), redis.Redis("127.0.0.1", port) as connection:
+            return bool(connection.xgroup_create("orders", "packers", mkstream=True))
+        return False
+
+    port = free_port()
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    folder = tmp_path_factory.mktemp("redis")
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL) as server:
+        try:
+            wait_for(create_group)
+            yield port
+        finally:
+            server.terminate()
+
+
+@pytest.fixture
+def crash_test(tmp_path: Path, database: str, provider: str, broker: int) -> CrashTest:
+    variables = {"DATABASE_URL": database, "STRIPE_URL": provider, "REDIS_PORT": str(broker)}
+    return CrashTest(tmp_path.resolve(), variables)

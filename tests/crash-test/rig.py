@@ -1,0 +1,96 @@
+"""Runs `tenure crash-test`, and checks that it leaves no process behind."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+TENURE = os.environ["TENURE_BIN"]
+SERVICES = Path(__file__).parent / "services"
+EXIT_CODES = {"valid": 0, "invalid": 1, "not tested": 2}
+TIME_LIMIT = 400
+
+URL = ["--url", "http://127.0.0.1:{port}/orders"]
+REQUEST = [*URL, "--data", '{"order": "{key}"}']
+VIA = ["--via", "DATABASE_URL"]
+API = ["--api", "STRIPE_URL"]
+SEND = ["--send", "redis-cli -p $REDIS_PORT xadd orders '*' order {key}"]
+MESSAGE = [*SEND, "--pending", "redis-cli -p $REDIS_PORT xlen orders"]
+
+
+def count(table: str) -> list[str]:
+    query = f"select count(*) from {table} where id = '{{key}}'"
+    return ["--count", f'psql -XAt "$DATABASE_URL" -c "{query}"']
+
+
+ORDERS, ITEMS = count("orders"), count("items")
+
+
+def shop(*arguments: str) -> list[str]:
+    return [sys.executable, str(SERVICES / "shop.py"), *arguments]
+
+
+def worker(*arguments: str) -> list[str]:
+    return [sys.executable, str(SERVICES / "worker.py"), *arguments]
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return int(listener.getsockname()[1])
+
+
+def wait_for(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+
+
+@dataclass
+class CrashTest:
+    folder: Path
+    variables: dict[str, str]
+
+    def start(self, flags: Sequence[str], service: Sequence[str]) -> subprocess.Popen[str]:
+        return subprocess.Popen(
+            [TENURE, "crash-test", *flags, "--", *service],
+            cwd=self.folder,
+            env={**os.environ, **self.variables},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+
+    def finish(self, process: subprocess.Popen[str], verdict: str) -> str:
+        """Returns the standard output."""
+        try:
+            output, errors = process.communicate(timeout=TIME_LIMIT)
+        finally:
+            process.kill()
+        assert process.returncode == EXIT_CODES[verdict], errors or output
+        assert not self.processes()
+        return output
+
+    def expect(self, verdict: str, flags: Sequence[str], service: Sequence[str]) -> Any:
+        """Returns the JSON summary."""
+        summary = json.loads(self.finish(self.start(["-o", "json", *flags], service), verdict))
+        assert summary["verdict"] == verdict
+        return summary
+
+    def processes(self) -> list[str]:
+        """The IDs of the processes that work in this test's folder, as all of a run's do."""
+        found = []
+        for process in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError):
+                if (process / "cwd").readlink() == self.folder:
+                    found.append(process.name)
+        return found
