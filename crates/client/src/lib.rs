@@ -216,6 +216,7 @@ mod many;
 mod once;
 pub mod receipts;
 mod value;
+mod with_source;
 
 pub use builder::ClientBuilder;
 pub use call::client::Client;
@@ -269,6 +270,7 @@ pub use tenure_transport::{
 pub use value::codec::{Codec, CodecError};
 pub use value::fingerprint::portable_fingerprint;
 pub use value::key::Key;
+pub use with_source::ErrorWithSource;
 
 #[cfg(test)]
 use tenure_seed as _;

@@ -21,6 +21,7 @@ mod many;
 mod node;
 mod once;
 mod timing;
+mod with_source;
 mod withdrawals;
 
 use tenure_seed as _;
