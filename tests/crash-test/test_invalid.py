@@ -25,6 +25,7 @@ BUGS = [
     ("no_receipt", [], "lose the lease before complete 1", "repeated", "commit a receipt"),
     ("no_key_for_the_provider", API, f"kill after {CHARGE}", "repeated", "Idempotency"),
     ("repeated_transaction poller", VIA, f"lose the response to {COMMIT}", "repeated", "may have"),
+    ("slow_task_without_receipt", [], "kill before complete 1", "repeated", "commit a receipt"),
     ("validation_before_the_receipt", [], "kill before complete 1", "denied", "the response"),
 ]
 SAMPLE = {"commit_after_the_result", "repeated_transaction poller", "acknowledge_first"}

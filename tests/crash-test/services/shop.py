@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import sys
+import threading
+import time
 import uuid
 from collections.abc import Callable
 from contextlib import suppress
@@ -122,6 +124,15 @@ def validation_before_the_receipt(order: str) -> Any:
         if exists(db, order):
             abort(409, "this order exists")
     return with_receipt(order)
+
+
+@without_middleware
+def slow_task_without_receipt(order: str) -> Any:
+    def task() -> None:
+        no_receipt(order)
+        time.sleep(1.5)
+
+    threading.Thread(target=client.consume, args=("orders", order, task)).start()
 
 
 @without_middleware

@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::http::{BODY_BYTES, IDEMPOTENCY_KEY};
 use super::plan::ApiFault;
@@ -48,7 +49,7 @@ struct State {
 /// An attempt to write.
 #[derive(Debug, Clone)]
 pub(super) struct Call {
-    key: Option<String>,
+    key: Option<Uuid>,
     pub(super) at: Instant,
     pub(super) write: Write,
     /// None if the fault was a 500.
@@ -92,7 +93,7 @@ impl Api {
 
     pub(super) fn calls(&self, values: &Values) -> Vec<Call> {
         let state = self.shared.state.lock();
-        state.calls.iter().filter(|call| call.key.as_ref() == Some(&values.key)).cloned().collect()
+        state.calls.iter().filter(|call| call.key == Some(values.key)).cloned().collect()
     }
 
     /// The calls that have had an effect.
@@ -145,13 +146,13 @@ impl State {
         &mut self,
         request: &Request<Bytes>,
         write: &Write,
-    ) -> (Option<String>, Option<ApiFault>) {
+    ) -> (Option<Uuid>, Option<ApiFault>) {
         let uri = request.uri().to_string();
         let header = request.headers().get(IDEMPOTENCY_KEY).map(|key| key.as_bytes());
         let parts = [uri.as_bytes(), header.unwrap_or_default(), request.body()];
         let named = self.keys.iter().rfind(|key| parts.iter().any(|part| key.occur_in(part)));
-        let current = self.keys.last().map(|values| values.key.clone());
-        let key = named.map(|values| values.key.clone()).or(current.clone());
+        let current = self.keys.last().map(|values| values.key);
+        let key = named.map(|values| values.key).or(current);
         let trap = self.trap.as_mut().filter(|_| key == current);
         (key, trap.and_then(|trap| trap.meet(write)))
     }

@@ -73,7 +73,7 @@ impl Template {
             let invalid = || format!("the header {name} has a line break or a control character");
             headers.append(name, value.with_context(invalid)?);
         }
-        headers.entry(IDEMPOTENCY_KEY).or_insert(values.key.parse()?);
+        headers.entry(IDEMPOTENCY_KEY).or_insert(values.key.to_string().parse()?);
         headers.entry(HOST).or_insert(url.address().parse()?);
         headers.insert(CONTENT_LENGTH, body.len().into());
         if !body.is_empty() {

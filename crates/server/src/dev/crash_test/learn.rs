@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use tenure_testing::Exchange;
+use tenure_testing::{Exchange, Operation};
 use tokio::time::{Instant, sleep};
 
 use super::api::{Call, Handled};
@@ -124,9 +124,30 @@ async fn clean<'a>(rig: &'a Rig<'a>) -> anyhow::Result<Clean<'a>> {
     let request = Request::new(rig).await?;
     let began = Instant::now();
     let lag = succeed(&request, false).await?;
+    leases_ended(rig).await;
     let took = began.elapsed();
     sleep(SETTLE).await;
     Ok(Clean { seen: Seen::all(&rig.cluster.exchanges(), &request.values), request, took, lag })
+}
+
+/// Waits for the end of the leases granted so far. An action in the background may complete long
+/// after its effect, and that step needs its trials too.
+async fn leases_ended(rig: &Rig<'_>) {
+    let granted = rig.cluster.exchanges().into_iter().filter_map(|one| one.heard);
+    let granted = granted.filter(|heard| heard.word == "acquired");
+    let mut tokens: BTreeSet<u64> = granted.filter_map(|heard| heard.token).collect();
+    let deadline = Instant::now() + EFFECTS_WITHIN.min(rig.patience);
+    loop {
+        let ends =
+            rig.cluster.exchanges().into_iter().filter(|it| it.operation != Operation::Extend);
+        for token in ends.filter_map(|one| one.token) {
+            tokens.remove(&token);
+        }
+        if tokens.is_empty() || Instant::now() >= deadline {
+            return;
+        }
+        sleep(POLL).await;
+    }
 }
 
 /// Finishes a request, and waits until each `--count` and `--api` has seen an effect. Returns how
@@ -191,7 +212,7 @@ async fn watch(rig: &Rig<'_>, name: &str, relay: &Relay) -> anyhow::Result<Depen
     ensure!(
         commits.seen > 0 && requests > 0,
         "--via {name} saw no write with the key. Does the service read that variable, is TLS off, \
-         and is the key sent as text?"
+         and is the key sent as text or as a UUID?"
     );
     Ok(Dependency { variable: name.to_owned(), commits: commits.seen, requests })
 }

@@ -183,10 +183,12 @@ pub(super) fn select<'a>(trials: &'a [Trial], only: &[String]) -> anyhow::Result
 /// What even all trials do not cover.
 pub(super) fn gaps(shape: &Shape) -> Vec<String> {
     let Shape { unaimed, .. } = shape;
+    let completes = shape.steps.iter().any(|step| step.operation == Operation::Complete);
     let unaimed_steps = format!("{unaimed} steps in Tenure whose records have unpredictable names");
     [
         (shape.dependencies.is_empty(), "crashes between commits, and database errors: add --via"),
         (shape.calls.is_empty(), "calls to other APIs: add --api"),
+        (!completes, "crashes around a complete, because the request showed none"),
         (*unaimed > 0, &unaimed_steps),
         (shape.bodies_vary, "response bodies, which differ even for a clean duplicate"),
         (true, "effects that no --count or --api sees"),
@@ -260,6 +262,7 @@ mod tests {
     fn the_gaps_name_the_flags_that_would_close_them() {
         let (full, bare) = (gaps(&shape()).concat(), gaps(&Shape::default()).concat());
         assert!(bare.contains("add --via") && bare.contains("add --api"), "{bare}");
+        assert!(bare.contains("a complete") && !full.contains("a complete"), "{bare}");
         assert!(!full.contains("add --") && !full.contains("bodies"), "{full}");
         let vague = gaps(&Shape { unaimed: 2, bodies_vary: true, ..shape() }).concat();
         assert!(vague.contains("2 steps") && vague.contains("bodies"), "{vague}");

@@ -136,7 +136,7 @@ fn as_json(trial: &Trial, played: &Played) -> Value {
     let Played { outcome, values, story } = played;
     let not_tested = if let Outcome::NotTested(why) = outcome { Some(why) } else { None };
     json!({
-        "name": trial.to_string(), "verdict": outcome.verdict().name(), "key": values.key,
+        "name": trial.to_string(), "verdict": outcome.verdict().name(), "key": values.key.to_string(),
         "awaits_operator": *outcome == Outcome::AwaitsOperator, "not_tested": not_tested,
         "findings": findings(played).iter().map(finding).collect::<Vec<_>>(), "story": story,
     })

@@ -13,7 +13,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 /// The values for one key.
 #[derive(Debug, Clone)]
 pub(super) struct Values {
-    pub(super) key: String,
+    pub(super) key: Uuid,
     number: String,
     attempt: String,
     port: String,
@@ -23,7 +23,7 @@ pub(super) struct Values {
 impl Values {
     pub(super) fn fresh(port: u16) -> Self {
         Self {
-            key: Uuid::new_v4().to_string(),
+            key: Uuid::new_v4(),
             number: rand::random_range(100_000_000..1_000_000_000).to_string(),
             attempt: Uuid::new_v4().to_string(),
             port: port.to_string(),
@@ -36,20 +36,22 @@ impl Values {
         Self { attempt: Uuid::new_v4().to_string(), ..self.clone() }
     }
 
-    /// Whether the key or the number is in these bytes. Some libraries omit the dashes of a UUID.
+    /// Whether the key or the number is in these bytes. Drivers also send a UUID without its dashes,
+    /// or in binary.
     pub(super) fn occur_in(&self, bytes: &[u8]) -> bool {
-        let forms = [&self.key, &self.key.replace('-', ""), &self.number];
-        forms.iter().any(|form| memchr::memmem::find(bytes, form.as_bytes()).is_some())
+        let texts = [self.key.to_string(), self.key.simple().to_string(), self.number.clone()];
+        let mut forms = texts.iter().map(String::as_bytes).chain([self.key.as_bytes().as_slice()]);
+        forms.any(|form| memchr::memmem::find(bytes, form).is_some())
     }
 
     /// Puts placeholders in place of the key and the number.
     pub(super) fn blank(&self, name: &str) -> String {
-        name.replace(&self.key, KEY).replace(&self.number, NUMBER)
+        name.replace(&self.key.to_string(), KEY).replace(&self.number, NUMBER)
     }
 
     /// Undoes [`Values::blank`].
     pub(super) fn unblank(&self, name: &str) -> String {
-        name.replace(KEY, &self.key).replace(NUMBER, &self.number)
+        name.replace(KEY, &self.key.to_string()).replace(NUMBER, &self.number)
     }
 
     /// Fills a header or a body. `{before}` comes last, so that placeholders in it stay text.
@@ -146,6 +148,7 @@ mod tests {
         assert_ne!(first.text("{attempt}"), retry.text("{attempt}"));
         assert_eq!(first.blank(&first.text("a/{key}/{number}")), "a/{key}/{number}");
         assert!(first.occur_in(first.text("id={key};").replace('-', "").as_bytes()));
+        assert!(first.occur_in(&[b"B", &first.key.as_bytes()[..]].concat()));
         assert!(!first.occur_in(other.text("{key} {number}").as_bytes()));
     }
 }
