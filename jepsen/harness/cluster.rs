@@ -145,6 +145,15 @@ impl Cluster {
         Self::of(3)
     }
 
+    /// Starts three nodes that keep their leader on a busy machine, for a test that stops none of them.
+    ///
+    /// # Panics
+    /// When they do not come up.
+    #[must_use]
+    pub fn steady() -> Self {
+        Self::with(3, &[("TENURE_ELECTION_MIN_MS", "6000"), ("TENURE_ELECTION_MAX_MS", "7000")])
+    }
+
     /// Starts a number of nodes and waits until they are ready.
     ///
     /// # Panics
@@ -152,6 +161,16 @@ impl Cluster {
     #[must_use]
     pub fn of(nodes: u64) -> Self {
         Self::with(nodes, &[])
+    }
+
+    /// Starts three nodes for a random run. With an odd seed they have idle ticks, so that cluster time
+    /// stops in an outage.
+    ///
+    /// # Panics
+    /// When they do not come up.
+    #[must_use]
+    pub fn for_seed(seed: u64) -> Self {
+        Self::with(3, &[("TENURE_IDLE_TICK_MS", if seed % 2 == 1 { "500" } else { "0" })])
     }
 
     /// Starts nodes with settings, given as names and values of `TENURE_*` variables. Unless they set

@@ -68,7 +68,7 @@ impl Answer {
     pub fn header(&self, name: &str) -> Option<&str> {
         let mut found = self.headers.iter().filter(|(known, _)| known == name);
         let value = found.next().map(|(_, value)| value.as_str());
-        assert!(found.next().is_none(), "{name} is there twice: {self:?}");
+        assert!(found.next().is_none(), "the header {name} is repeated: {self:?}");
         value
     }
 
@@ -275,6 +275,24 @@ pub fn get(address: &str, path: &str) -> io::Result<Answer> {
 #[must_use]
 pub fn post(address: &str, path: &str, body: &Value) -> Answer {
     ask(address, "POST", path, body.to_string().as_bytes()).unwrap()
+}
+
+/// Like [`post`], but resends the command, as a client does, while the leader changes. An acquire keeps
+/// its attempt, so a second try can report `resumed`, and a complete `already_complete`.
+///
+/// # Panics
+/// When the cluster has no leader for long.
+#[must_use]
+pub fn post_with_retries(address: &str, path: &str, body: &Value) -> Answer {
+    let mut body = body.clone();
+    if path == "/v1/acquire" && body["attempt"].is_null() {
+        body["attempt"] = format!("{:032x}", rand::random::<u128>()).into();
+    }
+    crate::eventually(path, crate::cluster::READY_WITHIN, || {
+        let answer = post(address, path, &body);
+        let code = answer.body()["code"].clone();
+        (code != "no_leader" && code != "outcome_unknown").then_some(answer)
+    })
 }
 
 /// The value of a node's metric `tenure_{name}`, which has no labels.

@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tenure_jepsen::cluster::Cluster;
+use tenure_jepsen::cluster::{Cluster, READY_WITHIN};
 use tenure_jepsen::http::{self, metric, post};
 use tenure_jepsen::process::preload;
 use tenure_jepsen::{eventually, seed};
@@ -20,11 +20,19 @@ const MIB: u64 = 1024 * 1024;
 /// The number of completed records with a payload of 1 MiB.
 const LARGE: u64 = 110;
 
-fn cycle(node: &str, key: &str, payload: &Value) -> Option<()> {
-    let name = json!({ "scope": "large", "key": key });
-    let token = post(node, "/v1/acquire", &name).body()["token"].clone();
-    let complete = json!({ "scope": "large", "key": key, "token": token, "payload": payload });
-    (post(node, "/v1/complete", &complete).status == 200).then_some(())
+/// Stores a result. Resends each command until it succeeds, also after `overloaded`.
+fn cycle(node: &str, key: &str, payload: &Value) {
+    let send = |path: &str, body: Value| {
+        eventually(path, READY_WITHIN, || {
+            Some(post(node, path, &body)).filter(|it| it.status == 200)
+        })
+    };
+    let grant = send("/v1/acquire", json!({ "scope": "large", "key": key, "attempt": key })).body();
+    let token = &grant["token"];
+    send(
+        "/v1/complete",
+        json!({ "scope": "large", "key": key, "token": token, "payload": payload }),
+    );
 }
 
 /// Ends the load when it is dropped, also if the test has failed.
@@ -45,25 +53,27 @@ fn state(node: &str) -> Value {
 fn a_node_far_behind_installs_a_snapshot_of_more_than_100_mib_under_load() {
     let mut cluster = Cluster::with(3, &[("TENURE_SNAPSHOT_ENTRIES", "300")]);
     let mut rng = StdRng::seed_from_u64(seed("catch up"));
-    let (behind, leader) = (cluster.follower(), cluster.leader());
-    let node = cluster.node(leader).http.clone();
+    let behind = cluster.follower();
     cluster.kill(behind);
+    let node = cluster.node(cluster.leader()).http.clone();
     for n in 0..LARGE {
         // Random bytes cannot be compressed.
         let mut body = vec![0; usize::try_from(MIB).unwrap()];
         rng.fill_bytes(&mut body);
-        cycle(&node, &format!("k{n}"), &json!({ "body": STANDARD.encode(body) })).unwrap();
+        cycle(&node, &format!("k{n}"), &json!({ "body": STANDARD.encode(body) }));
     }
     // These can, so that a snapshot is cheaper than the log.
     let compressible = json!({ "body": STANDARD.encode(vec![7; usize::try_from(MIB).unwrap()]) });
-    (0..16).for_each(|n| cycle(&node, &format!("same-{n}"), &compressible).unwrap());
+    (0..16).for_each(|n| cycle(&node, &format!("same-{n}"), &compressible));
     let mut small = 0;
     eventually("the log that it lacks is purged", Duration::from_secs(60), || {
         for n in small..small + 100 {
-            cycle(&node, &format!("small-{n}"), &json!({}))?;
+            cycle(&node, &format!("small-{n}"), &json!({}));
         }
         small += 100;
-        (metric(&node, "log_first_index") > 500).then_some(())
+        // Either node can be the leader when the third returns.
+        let mut running = cluster.nodes().iter().filter(|it| it.id != behind);
+        running.all(|it| metric(&it.http, "log_first_index") > 500).then_some(())
     });
 
     let (stop, cycles) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -72,7 +82,7 @@ fn a_node_far_behind_installs_a_snapshot_of_more_than_100_mib_under_load() {
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
                 let n = cycles.fetch_add(1, Ordering::Relaxed);
-                cycle(&node, &format!("load-{n}"), &json!({})).unwrap();
+                cycle(&node, &format!("load-{n}"), &json!({}));
             }
         });
         cluster.restart(behind);
@@ -153,9 +163,10 @@ fn a_node_whose_disk_hangs_ends_after_one_signal() {
         cluster.wait_ready();
         let node = cluster.node(hung).http.clone();
         if leads {
-            let moved = post(&node, "/v1/cluster/transfer", &json!({ "to": hung }));
-            assert_eq!(moved.status, 200, "{}", moved.body());
-            assert_eq!(cluster.leader(), hung);
+            eventually("the node leads", READY_WITHIN, || {
+                let moved = post(&node, "/v1/cluster/transfer", &json!({ "to": hung }));
+                (moved.status == 200 && cluster.leader() == hung).then_some(())
+            });
         }
         std::fs::write(&control, format!("sync-slow 3600000 /node-{hung}/log/")).unwrap();
         eventually("a write hangs", Duration::from_secs(20), || {

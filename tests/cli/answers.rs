@@ -66,7 +66,7 @@ const HELD: [&str; 5] = ["retry_after_ms", "holder", "token", "fingerprint_diffe
 
 #[test]
 fn answers_for_a_record_in_progress_have_all_members() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::steady();
     let ask = Asker { cluster: &cluster, turn: Cell::new(0) };
     let name = json!({ "scope": "answers", "key": "k" });
     let mine = with(
@@ -165,7 +165,7 @@ fn answers_for_a_record_in_progress_have_all_members() {
 
 #[test]
 fn answers_for_complete_stolen_and_absent_records_have_all_members() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::steady();
     let ask = Asker { cluster: &cluster, turn: Cell::new(0) };
     let name = json!({ "scope": "answers", "key": "k" });
     let acquire = |key: &str, lease_ms: u64| {
@@ -292,7 +292,7 @@ fn answers_for_complete_stolen_and_absent_records_have_all_members() {
 #[test]
 fn a_long_list_of_keys_has_several_pages() {
     const KEYS: usize = 2500;
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::steady();
     let node = cluster.nodes()[0].http.clone();
     let key = |n: usize| format!("key-{n:04}/\u{fc}");
     let mut connection = Connection::open(&node).unwrap();

@@ -388,7 +388,7 @@ fn paths_and_queries_are_decoded_strictly() {
 
 #[test]
 fn wrong_methods_hosts_and_origins_are_refused_and_forwarding_can_be_forbidden() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::steady();
     let node = cluster.nodes()[0].clone();
     let memory = resident(&node);
     let ask = |method: &str, path: &str, headers: &[(&str, &str)]| {
@@ -733,7 +733,7 @@ fn slow_and_idle_connections_use_little_memory_and_are_closed() {
 
 #[test]
 fn a_waiter_whose_connection_is_closed_leaves_the_queue() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::steady();
     let node = cluster.node(cluster.leader()).clone();
     let memory = resident(&node);
     let name = json!({ "scope": "gone", "key": "k" });

@@ -607,7 +607,7 @@ fn nodes_can_join_be_promoted_lead_and_be_removed_for_good() {
         eventually(&what, STARTS, || (role(id) == wanted.map(Value::from)).then_some(()));
     };
     let name = json!({ "scope": "members", "key": "k" });
-    assert_eq!(http::post(&cluster.node(1).http, "/v1/acquire", &name).status, 200);
+    assert_eq!(http::post_with_retries(&cluster.node(1).http, "/v1/acquire", &name).status, 200);
 
     let mut fourth = start("4", &http, &rpc, ["--join", &sponsor]);
     becomes(4, Some("learner"));
@@ -799,7 +799,9 @@ fn a_signal_drains_a_node_and_a_second_signal_ends_it_at_once() {
         cluster.wait_ready();
     }
     let name = json!({ "scope": "stop", "key": "k" });
-    let token = http::post(&cluster.node(1).http, "/v1/acquire", &name).body()["token"].clone();
+    let token =
+        http::post_with_retries(&cluster.node(1).http, "/v1/acquire", &name).body()["token"]
+            .clone();
 
     // The leader has a waiter. It transfers its leadership, and the waiter gets an answer.
     let leader = cluster.leader();

@@ -109,7 +109,7 @@ fn walk(node: &str) -> (BTreeMap<String, f64>, f64) {
 
 #[test]
 fn requests_are_counted_by_the_node_that_received_them() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::steady();
     let leader = cluster.node(cluster.leader()).http.clone();
     let follower = cluster.node(cluster.follower()).http.clone();
 

@@ -155,7 +155,7 @@ fn a_scope_is_listed_by_age() {
 
 #[test]
 fn each_node_of_an_idle_cluster_lists_a_lease_as_over() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::steady();
     for node in cluster.nodes() {
         let acquire = json!({ "scope": node.id.to_string(), "key": "k", "lease_ms": 300 });
         assert_eq!(http::post(&node.http, "/v1/acquire", &acquire).status, 200);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use tenure_api::frame::{Ask, Decided, Reply};
 use tenure_state_machine::{Acquire, Answer, Command, Token, Via};
-use tenure_tests::{Caller, Cluster, Options, acquire, complete, eventually, release, token_of};
+use tenure_tests::{Caller, Options, acquire, complete, eventually, release, steady, token_of};
 
 fn asks(key: &str) -> Command {
     Command::Acquire(acquire(key))
@@ -39,7 +39,7 @@ async fn prepare(leader: &Caller) -> Token {
 
 #[tokio::test]
 async fn duplicates_take_no_slot_unless_an_earlier_command_names_their_record() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let leader = cluster.leader_caller().await;
     let token = prepare(&leader).await;
     let only = batch(&leader, vec![asks("done"), asks("held")]).await;
@@ -58,7 +58,7 @@ async fn duplicates_take_no_slot_unless_an_earlier_command_names_their_record() 
 /// By the applied clock they are duplicates, and by the leader's present they are none.
 #[tokio::test]
 async fn a_lease_that_ran_out_in_an_idle_cluster_is_taken_over_by_a_batch() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let (node, leader) = (cluster.node(cluster.leader().await), cluster.leader_caller().await);
     for (key, others) in [("alone", vec![]), ("mixed", vec![asks("new")])] {
         let brief = leader.acquire(Acquire { lease_ms: 2, ..acquire(key) }, 0).await.unwrap();
@@ -72,7 +72,7 @@ async fn a_lease_that_ran_out_in_an_idle_cluster_is_taken_over_by_a_batch() {
 #[tokio::test]
 async fn a_follower_replays_what_it_knows_and_forwards_the_rest() {
     let options = Options::default().with(|config| config.local_replay = Duration::from_secs(120));
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     prepare(&cluster.leader_caller().await).await;
     let id = cluster.followers().await[0];
     let follower = cluster.caller(id).await;

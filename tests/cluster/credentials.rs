@@ -9,7 +9,7 @@ use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Reply};
 use tenure_state_machine::Command;
 use tenure_state_machine::access::{AccessChange, CredentialId, Principal};
-use tenure_tests::{Cluster, FIRST_ADMIN, NoAnswer, Options, acquire, eventually};
+use tenure_tests::{Cluster, FIRST_ADMIN, NoAnswer, Options, acquire, eventually, steady};
 
 /// Sends a request of this API to a node, and expects this status.
 async fn ask(cluster: &Cluster, id: u64, method: Method, path: &str, body: Value) -> (u16, Value) {
@@ -114,7 +114,7 @@ async fn a_credential_lives_through_rotation_snapshot_and_restart_until_it_is_re
 
 #[tokio::test]
 async fn an_open_cluster_has_no_credentials_that_would_count_once_it_is_secured() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     for node in cluster.ids() {
         for (method, path) in
             [(Method::POST, ""), (Method::POST, "/some/rotate"), (Method::DELETE, "/some")]
@@ -142,8 +142,7 @@ async fn an_open_cluster_has_no_credentials_that_would_count_once_it_is_secured(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_credential_expires_on_the_cluster_clock() {
     let cluster =
-        Cluster::start_with(Options { secured: true, ..Options::default() }.with_manual_clocks())
-            .await;
+        steady(Options { secured: true, ..Options::default() }.with_manual_clocks()).await;
     let expires = json!({ "role": "monitoring", "expires_in_ms": 60_000 });
     let (id, text) = issue(&cluster, 1, "", expires).await;
     let caller = cluster.leader_caller().await;

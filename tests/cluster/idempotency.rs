@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tenure_client::{Client, LeaseHandle, Leased, ManualBootTime, Payload};
 use tenure_idempotency::{IdempotencyBuilder, IdempotencyLayer};
-use tenure_tests::{Answered, Cluster, End, Http, LIMIT, eventually, within};
+use tenure_tests::{Answered, Cluster, End, Http, LIMIT, Options, eventually, steady, within};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
@@ -182,7 +182,7 @@ fn cut_off(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn duplicates_on_two_instances_run_the_handler_once_and_get_the_same_bytes() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let handler = Handler::gated();
     let start =
         || Service::start_with(cluster.client(), handler.pays(), |builder| builder.wait(LIMIT));
@@ -210,7 +210,7 @@ async fn duplicates_on_two_instances_run_the_handler_once_and_get_the_same_bytes
 /// original.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_an_inner_layer_changes_keeps_its_fingerprint() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let handler = Handler::default();
     let change = from_fn(async |request: Request, next: Next| {
         let (mut parts, _) = request.into_parts();
@@ -261,7 +261,7 @@ async fn a_handler_outlives_the_crash_of_the_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_response_over_the_limit_is_sent_and_its_request_never_runs_again() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let handler = Handler::default();
     let runs = handler.clone();
     let large = "x".repeat(5000);
@@ -373,7 +373,7 @@ async fn stream_to(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_over_the_limit_runs_nothing() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let handler = Handler::default();
     let service =
         Service::start_with(cluster.client(), handler.pays(), |builder| builder.request_limit(10))
@@ -392,7 +392,7 @@ async fn a_request_over_the_limit_runs_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_that_are_not_covered_pass_through_chunk_by_chunk() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     // A request that needed the store would be refused now.
     cut_off(&cluster);
     let echo = any(|request: Request| async move {
@@ -458,7 +458,7 @@ async fn a_response_that_cannot_be_recorded_is_sent_with_a_mark_and_recorded_lat
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_whose_lease_is_lost_is_dropped() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let clock = ManualBootTime::default();
     let endpoints = cluster.ids().into_iter().map(|id| cluster.address(id).rpc);
     let builder = Client::builder().endpoints(endpoints).timeout(LIMIT);
@@ -483,7 +483,7 @@ async fn a_handler_whose_lease_is_lost_is_dropped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn handlers_are_bounded_and_drained() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let handler = Handler::gated();
     let service =
         Service::start_with(cluster.client(), handler.pays(), |builder| builder.running_limit(1))
@@ -509,7 +509,7 @@ async fn handlers_are_bounded_and_drained() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_has_its_token_and_a_foreign_record_is_no_response() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let client = cluster.client();
     let pay =
         |Extension(lease): Extension<LeaseHandle>| async move { lease.token().get().to_string() };

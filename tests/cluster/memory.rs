@@ -11,7 +11,9 @@ use tenure_api::Refusal;
 use tenure_api::frame::{Ask, ClientFrame, Consistency, Reply, Request, ServerFrame};
 use tenure_api::handshake::{self, Hello, MAGIC, Role, Welcome};
 use tenure_state_machine::{Acquire, Command, Complete, Payload, Token};
-use tenure_tests::{Caller, Cluster, Http, LIMIT, Options, acquire, eventually, token_of, within};
+use tenure_tests::{
+    Caller, Cluster, Http, LIMIT, Options, acquire, eventually, steady, token_of, within,
+};
 use tenure_transport::wire::{self, Frames};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -62,7 +64,7 @@ async fn send(http: &Http, path: &str, length: usize, body: &[u8]) -> TcpStream 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_large_results_through_a_follower_delay_no_heartbeat() {
     let memory = tenure_network::Config::default().memory;
-    let cluster = Cluster::start_with(with_memory(3, memory, LIMIT)).await;
+    let cluster = steady(with_memory(3, memory, LIMIT)).await;
     let leader = cluster.leader_caller().await;
     store(&leader, "large").await;
     let token = hold(&leader, "held").await;
@@ -90,7 +92,7 @@ async fn unread_answers_stay_within_their_memory_limit() {
     // A quarter of the memory is for answers. One batch answer of 8 MiB fills it, because it counts
     // twice: as stored and as written.
     let options = with_memory(1, 64 * MIB, Duration::from_millis(500));
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let leader = cluster.leader_caller().await;
     store(&leader, "large").await;
     let token = hold(&leader, "held").await;
@@ -117,7 +119,7 @@ async fn unread_answers_stay_within_their_memory_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_uploads_do_not_block_holders() {
     let options = with_memory(1, 4 * MIB, Duration::from_millis(500));
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let leader = cluster.leader_caller().await;
     let (first, second) = (hold(&leader, "first").await, hold(&leader, "second").await);
     let http = cluster.http(1);
@@ -151,7 +153,7 @@ async fn stalled_uploads_do_not_block_holders() {
 #[tokio::test(flavor = "multi_thread")]
 async fn announced_uploads_without_data_block_no_request() {
     let options = with_memory(1, 4 * MIB, Duration::from_millis(500));
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let http = cluster.http(1);
     let begun = vec![b' '; 9 * 1024];
     let _stalled = join_all((0..20).map(|_| send(&http, "/v1/acquire", MIB, &begun))).await;

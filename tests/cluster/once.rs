@@ -10,7 +10,7 @@ use tenure_api::ViewState;
 use tenure_client::{Client, CompleteError, Done, Leased, Lost, ManualBootTime, OnceError, Retry};
 use tenure_state_machine::{Acquire, Answer};
 use tenure_tests::{
-    Caller, Cluster, End, LIMIT, Options, acquire, eventually, name, release, token_of,
+    Caller, Cluster, End, LIMIT, Options, acquire, eventually, name, release, steady, token_of,
 };
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -42,7 +42,7 @@ async fn until_free(cluster: &Cluster, key: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn duplicates_on_many_clients_run_an_action_once_and_share_its_result() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let runs = Arc::new(AtomicUsize::new(0));
     // Half of the calls share one client, which sends one acquire for all of them.
     let shared = cluster.client();
@@ -65,7 +65,7 @@ async fn duplicates_on_many_clients_run_an_action_once_and_share_its_result() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_error_or_a_panic_leaves_no_trace_and_the_next_caller_runs_at_once() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let client = cluster.client();
     let once = || client.once("test", "k").lease(Duration::from_secs(3600));
     let failed = once().run(async |_| Err::<u8, _>("no paper")).await;
@@ -84,7 +84,7 @@ async fn an_error_or_a_panic_leaves_no_trace_and_the_next_caller_runs_at_once() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_action_outlives_its_lease_many_times_over() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let clock = ManualBootTime::default();
     let (client, leader) = (on_clock(&cluster, &clock), cluster.leader_caller().await);
     let action = async |lease: tenure_client::LeaseHandle| {
@@ -255,7 +255,7 @@ async fn a_holder_that_is_cut_off_knows_before_its_record_can_be_stolen() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_guard_is_released_and_its_heartbeats_stop() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let clock = ManualBootTime::default();
     let client = on_clock(&cluster, &clock);
     let hour = Duration::from_secs(3600);
@@ -276,7 +276,7 @@ async fn a_dropped_guard_is_released_and_its_heartbeats_stop() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_machine_that_was_suspended_has_lost_its_lease_at_once() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let clock = ManualBootTime::default();
     let client = on_clock(&cluster, &clock);
     let (begin, begun) = oneshot::channel();
@@ -300,7 +300,7 @@ async fn a_machine_that_was_suspended_has_lost_its_lease_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_of_one_client_share_one_acquire_in_the_log() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let client = Client::builder()
         .endpoints(cluster.ids().into_iter().map(|id| cluster.address(id).rpc))
         .retry(Retry::new(ms(5), ms(50)))

@@ -17,7 +17,7 @@ use tenure_client::{CallError, ReleaseOutcome};
 use tenure_state_machine::{Acquire, Answer, Command, LeaseLost, Release, Token};
 use tenure_tests::{
     Caller, Cluster, End, NoAnswer, Options, acquire, complete, eventually, extend, name, payload,
-    release, seeds, token_of, within,
+    release, seeds, steady, token_of, within,
 };
 use tokio::time::{Instant, sleep};
 
@@ -352,7 +352,7 @@ async fn a_client_that_resends_a_release_reports_success() {
 /// Known from lukas-krecan/ShedLock#74: an unlock by name freed the next owner's lock.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_release_does_not_free_the_next_holders_record() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let caller = cluster.leader_caller().await;
     let first =
         token_of(&caller.acquire(Acquire { lease_ms: 300, ..acquire("k") }, 0).await.unwrap());
@@ -371,7 +371,7 @@ async fn a_late_release_does_not_free_the_next_holders_record() {
 /// Known from lukas-krecan/ShedLock#344: a lock could be extended only once.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_can_be_extended_again_and_again() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let caller = cluster.leader_caller().await;
     let token =
         token_of(&caller.acquire(Acquire { lease_ms: 300, ..acquire("k") }, 0).await.unwrap());
@@ -390,7 +390,7 @@ async fn a_lease_can_be_extended_again_and_again() {
 /// first).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crashed_holder_blocks_for_one_lease_and_a_new_client_steals_at_once() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let caller = cluster.leader_caller().await;
     let crashed = Acquire { ttl_ms: 86_400_000, ..acquire("k") };
     let first = token_of(&caller.acquire(crashed, 0).await.unwrap());

@@ -5,7 +5,7 @@ use serde_json::json;
 use tenure_client::AcquireAllOutcome;
 use tenure_network::AuditOutcome;
 use tenure_state_machine::{Acquire, All, Answer, Command, Transition};
-use tenure_tests::{Cluster, abandon, acquire, name, token_of};
+use tenure_tests::{Cluster, Options, abandon, acquire, name, steady, token_of};
 
 use crate::long;
 
@@ -42,7 +42,7 @@ async fn a_waiter_gets_an_expired_lease_of_a_manual_scope_only_from_an_operator(
 
 #[tokio::test]
 async fn of_callers_whose_records_overlap_in_a_ring_exactly_one_gets_its_own() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let client = cluster.client();
     let calls = [["a", "b"], ["b", "c"], ["c", "a"]].map(|keys| {
         let all = All { names: keys.map(name).into(), first: Transition::Acquire(long(keys[0])) };
@@ -56,7 +56,7 @@ async fn of_callers_whose_records_overlap_in_a_ring_exactly_one_gets_its_own() {
 
 #[tokio::test]
 async fn an_abandon_wakes_the_first_waiter_and_tells_it_of_the_holder() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let holder = cluster.caller(follower).await;
     let token = token_of(&holder.acquire(long("k"), 0).await.unwrap());
@@ -111,7 +111,7 @@ async fn a_prefix_and_its_exception_outlast_a_power_cut_and_so_does_their_end() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operators_complete_and_a_heartbeat_never_both_succeed() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let (caller, http) =
         (cluster.leader_caller().await, cluster.http(cluster.followers().await[0]));
     for round in 0..60 {

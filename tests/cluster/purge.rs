@@ -6,7 +6,7 @@ use futures_util::stream::{self, StreamExt};
 use tenure_api::frame::{Ask, Reply};
 use tenure_state_machine::{Acquire, Answer, Command, Purge};
 use tenure_tests::{
-    Cluster, LIMIT, Options, acquire, complete, eventually, extend, holds_for, name, release,
+    LIMIT, Options, acquire, complete, eventually, extend, holds_for, name, release, steady,
     token_of,
 };
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ fn without_purger() -> Options {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hundred_thousand_due_records_are_purged_in_small_entries_between_other_commands() {
     const RECORDS: u64 = 100_000;
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let leader = cluster.leader().await;
     let caller = cluster.caller(leader).await;
     let batches = (0..RECORDS).step_by(100).map(|first| {
@@ -33,14 +33,21 @@ async fn a_hundred_thousand_due_records_are_purged_in_small_entries_between_othe
             .map(|n| Command::Acquire(Acquire { ttl_ms: 500, ..acquire(&n.to_string()) }));
         Ask::Batch(commands.collect())
     });
-    let mut answers = stream::iter(batches).map(|batch| caller.ask(batch)).buffer_unordered(8);
-    while let Some(answer) = answers.next().await {
-        let Reply::Batch(results) = answer.unwrap() else { panic!("not a batch") };
-        for result in results {
-            token_of(&result.unwrap());
+    // A batch has the same attempts when it is resent.
+    let store = async |batch: Ask| {
+        eventually("a batch is stored", async || match caller.ask(batch.clone()).await.ok()? {
+            Reply::Batch(results) => results.into_iter().collect::<Result<Vec<_>, _>>().ok(),
+            reply => panic!("not a batch: {reply:?}"),
+        })
+        .await
+    };
+    let mut stored = stream::iter(batches).map(store).buffer_unordered(8);
+    while let Some(answers) = stored.next().await {
+        for answer in answers {
+            token_of(&answer);
         }
     }
-    drop(answers);
+    drop(stored);
 
     let last_index = || cluster.node(leader).status().last_index;
     // A purge can share its entry with a probe.
@@ -56,7 +63,8 @@ async fn a_hundred_thousand_due_records_are_purged_in_small_entries_between_othe
         entries_between.push(acquired.at.index - before - 1);
         caller.command(release(&key, token_of(&acquired))).await.unwrap();
         if entries_between.len().is_multiple_of(20) {
-            let left = cluster.metric(leader, "purge_backlog").await;
+            // The metric `purge_backlog` is 0 on any node that does not lead at the moment.
+            let left = cluster.node(leader).state().count_due(acquired.at.now_ms, RECORDS).unwrap();
             if left < backlog {
                 (backlog, until) = (left, Instant::now() + LIMIT);
             }
@@ -73,7 +81,7 @@ async fn a_hundred_thousand_due_records_are_purged_in_small_entries_between_othe
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_nothing_due_no_entry_is_written() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let caller = cluster.leader_caller().await;
     let token = token_of(&caller.acquire(acquire("k"), 0).await.unwrap());
     caller.command(complete("k", token)).await.unwrap();
@@ -87,7 +95,7 @@ async fn with_nothing_due_no_entry_is_written() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn due_records_are_purged_without_a_request() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let caller = cluster.leader_caller().await;
     for key in ["a", "b"] {
         let expiring = Acquire { lease_ms: 100, ttl_ms: 200, ..acquire(key) };
@@ -107,10 +115,8 @@ async fn due_records_are_purged_without_a_request() {
 /// runs here as often as it ever does.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_never_deletes_an_action_that_sends_heartbeats() {
-    let cluster = Cluster::start_with(
-        Options::default().with_manual_clocks().with(|c| c.purge_interval = ms(5)),
-    )
-    .await;
+    let cluster =
+        steady(Options::default().with_manual_clocks().with(|c| c.purge_interval = ms(5))).await;
     let caller = cluster.leader_caller().await;
     let running = Acquire { lease_ms: 1000, ttl_ms: 200, ..acquire("k") };
     let token = token_of(&caller.acquire(running, 0).await.unwrap());
@@ -133,7 +139,7 @@ async fn a_purge_never_deletes_an_action_that_sends_heartbeats() {
 /// Known from elizaOS/eliza#27661: an expired claim blocked others until the sweeper had run.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_record_is_absent_without_a_purge() {
-    let cluster = Cluster::start_with(without_purger()).await;
+    let cluster = steady(without_purger()).await;
     let caller = cluster.leader_caller().await;
     let expiring = Acquire { lease_ms: 200, ttl_ms: 200, ..acquire("k") };
     token_of(&caller.acquire(expiring.clone(), 0).await.unwrap());

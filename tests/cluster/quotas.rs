@@ -9,7 +9,8 @@ use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Change, Reply};
 use tenure_state_machine::{Acquire, ClusterVersion, Command, Name};
 use tenure_tests::{
-    Cluster, Http, NoAnswer, Options, acquire, complete, eventually, extend, release, token_of,
+    Cluster, Http, NoAnswer, Options, acquire, complete, eventually, extend, release, steady,
+    token_of,
 };
 
 async fn set(http: &Http, quota: Value) {
@@ -28,7 +29,7 @@ async fn acquire_over_http(http: &Http, key: &str) -> (u16, Value) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_scope_gets_no_new_record_and_whatever_runs_goes_on() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let caller = cluster.leader_caller().await;
     let running = token_of(&caller.acquire(acquire("runs"), 0).await.unwrap());
     // The record that is there counts, and the node that is asked need not lead.
@@ -235,7 +236,7 @@ async fn a_prefix_counts_its_scopes_of_every_length_and_reads_no_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_show_the_usage_the_limits_and_the_rejections_of_each_quota() {
-    let cluster = Cluster::start(2).await;
+    let cluster = steady(Options { nodes: 2, ..Options::default() }).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let http = cluster.http(follower);
     set(&http, json!({"scope_prefix": "te", "records": 1})).await;

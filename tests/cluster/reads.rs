@@ -7,7 +7,7 @@ use serde_json::json;
 use tenure_api::{NodeRole, Refusal, View, ViewState};
 use tenure_state_machine::{Acquire, Answer, Holder, Name};
 use tenure_tests::{
-    Cluster, NoAnswer, Options, acquire, complete, eventually, holds_for, name, token_of,
+    Cluster, NoAnswer, Options, acquire, complete, eventually, holds_for, name, steady, token_of,
 };
 use tokio::time::Instant;
 
@@ -160,7 +160,7 @@ async fn an_expired_lease_is_expired_for_every_later_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_shows_a_lease_run_down_on_an_idle_cluster() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let leader = cluster.leader().await;
     let (caller, clock) = (cluster.caller(leader).await, cluster.clocks.of(leader));
     token_of(&caller.acquire(Acquire { lease_ms: 4000, ..acquire("k") }, 0).await.unwrap());
@@ -223,7 +223,7 @@ async fn every_node_finds_what_is_stuck_on_an_idle_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_cluster_writes_no_entry_and_stale_reads_cost_none() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let caller = cluster.leader_caller().await;
     token_of(&caller.acquire(Acquire { lease_ms: 60_000, ..acquire("k") }, 0).await.unwrap());
     let before = cluster.settled().await;
@@ -238,7 +238,7 @@ async fn an_idle_cluster_writes_no_entry_and_stale_reads_cost_none() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_changes_nothing_is_answered_without_a_log_entry() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let caller = cluster.leader_caller().await;
     let held = Acquire { lease_ms: 60_000, ..acquire("held") };
     token_of(&caller.acquire(held, 0).await.unwrap());
@@ -265,7 +265,7 @@ async fn a_request_that_changes_nothing_is_answered_without_a_log_entry() {
 /// Known from restatedev/restate#1495: a duplicate got a new id instead of the first one's.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_answers_a_duplicate_with_the_first_attempts_token() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let caller = cluster.leader_caller().await;
     let holder = Holder::new("the first").unwrap();
     let first = Acquire { holder, lease_ms: 60_000, ..acquire("k") };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_client::{Client, Done, LeaseHandle, OnError, OnceError, RealBootTime};
-use tenure_tests::{Cluster, LIMIT, Options, within};
+use tenure_tests::{Cluster, LIMIT, Options, steady, within};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 
@@ -54,7 +54,7 @@ async fn kill_the_first<D: Future<Output: Send + 'static> + Send + 'static>(
 }
 
 async fn start() -> Cluster {
-    Cluster::start_with(Options::default().with_manual_clocks()).await
+    steady(Options::default().with_manual_clocks()).await
 }
 
 /// A payment provider. It charges once for each idempotency key.

@@ -10,7 +10,8 @@ use tenure_client::{CallError, Client, Done};
 use tenure_network::{Config, Profile};
 use tenure_state_machine::{Acquire, Answer, At, Command, Erase, Fingerprint, Via};
 use tenure_tests::{
-    Cluster, End, Http, NoAnswer, Options, acquire, complete, eventually, extend, name, token_of,
+    Cluster, End, Http, NoAnswer, Options, acquire, complete, eventually, extend, name, steady,
+    token_of,
 };
 
 use crate::long;
@@ -173,7 +174,7 @@ async fn local_status(http: &Http) -> u16 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn http_answers_and_metrics_say_which_node_knew_the_answer() {
-    let cluster = Cluster::start_with(options()).await;
+    let cluster = steady(options()).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let (by_leader, by_follower) = (cluster.http(leader), cluster.http(follower));
     let held = by_leader.post("/v1/acquire", json!({ "scope": "test", "key": "k" })).await.unwrap();
@@ -192,7 +193,7 @@ async fn http_answers_and_metrics_say_which_node_knew_the_answer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_of_a_secured_cluster_answers_only_those_who_may_read() {
-    let cluster = Cluster::start_with(Options { secured: true, ..options() }).await;
+    let cluster = steady(Options { secured: true, ..options() }).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let created = eventually("there is a worker", async || {
         let role = json!({ "role": "worker:test" });

@@ -15,7 +15,7 @@ use tenure_network::{AuditOutcome, Slots};
 use tenure_state_machine::{Acquire, ClusterVersion, Command, Complete, Name, Purge, Token};
 use tenure_tests::{
     Access, Ca, Cluster, FIRST_ADMIN, LIMIT, NoAnswer, Options, acquire, eventually, name, payload,
-    release, token_of, within,
+    release, steady, token_of, within,
 };
 use tenure_transport::wire::{self, Frames};
 use tenure_transport::{Dialler as _, Socket};
@@ -401,7 +401,7 @@ async fn a_node_takes_no_large_request_before_the_credential_has_counted() {
 async fn callers_without_a_credential_lock_out_neither_the_operator_nor_clients() {
     let places = Slots { strangers: 4, clients: 4, peers: 40, operators: 2, per_address: None };
     let options = Options { nodes: 1, secured: true, ..Options::default() };
-    let cluster = Cluster::start_with(options.with(|config| config.places = places)).await;
+    let cluster = steady(options.with(|config| config.places = places)).await;
     let tls = access(&cluster, None).unwrap().tls;
     let address = cluster.http(1).address();
     let mut outsiders = Vec::new();
@@ -432,7 +432,7 @@ async fn callers_without_a_credential_lock_out_neither_the_operator_nor_clients(
 async fn a_worker_cannot_keep_the_operator_from_revoking_it() {
     let places = Slots { strangers: 4, clients: 4, peers: 40, operators: 2, per_address: None };
     let options = Options { nodes: 1, secured: true, ..Options::default() };
-    let cluster = Cluster::start_with(options.with(|config| config.places = places)).await;
+    let cluster = steady(options.with(|config| config.places = places)).await;
     let (id, worker) = create(&cluster, json!({"role": "worker:test"})).await;
     let tls = access(&cluster, None).unwrap().tls;
     let address = cluster.http(1).address();
@@ -696,9 +696,7 @@ async fn the_client_crate_works_with_a_credential_and_through_a_change_of_leader
 #[tokio::test]
 async fn a_credential_has_a_last_use_and_a_rate_that_spares_holders() {
     let options = Options { nodes: 1, secured: true, ..Options::default() };
-    let cluster =
-        Cluster::start_with(options.with(|config| config.credential_rate = 1.try_into().ok()))
-            .await;
+    let cluster = steady(options.with(|config| config.credential_rate = 1.try_into().ok())).await;
     let (id, worker) = create(&cluster, json!({"role": "worker:test"})).await;
     let (_, other) = create(&cluster, json!({"role": "worker:test"})).await;
     let was_used = async || {

@@ -10,7 +10,8 @@ use tenure_client::{AbandonOutcome, CallError};
 use tenure_state_machine::{Answer, ClusterVersion, Command, Erase, Release, Versions};
 use tenure_storage::{Disk, OpenError, open_as};
 use tenure_tests::{
-    Caller, Cluster, LIMIT, NoAnswer, Options, abandon, acquire, complete, name, token_of, within,
+    Caller, Cluster, LIMIT, NoAnswer, Options, abandon, acquire, complete, name, steady, token_of,
+    within,
 };
 
 const OLD: ClusterVersion = ClusterVersion::FIRST;
@@ -126,7 +127,7 @@ async fn an_older_first_member_keeps_a_new_cluster_at_its_version() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_gives_only_tokens_above_its_floor() {
     let options = Options::default().with(|config| config.token_floor = 1 << 40);
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let first = cluster.leader_caller().await.acquire(acquire("k"), 0).await.unwrap();
     assert_eq!(token_of(&first).get(), (1 << 40) + 1);
 }

@@ -15,7 +15,7 @@ use tenure_client::AcquireOutcome;
 use tenure_state_machine::{Acquire, Answer, Command, LeaseLost, Token};
 use tenure_tests::{
     Caller, Cluster, End, NoAnswer, Options, acquire, complete, eventually, holds_for, name,
-    payload, release, seeds, token_of, within,
+    payload, release, seeds, steady, token_of, within,
 };
 use tenure_transport::wire;
 use tokio::io::AsyncWriteExt as _;
@@ -414,7 +414,7 @@ async fn assert_others_are_served(caller: &Caller) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_over_the_waiter_limit_is_refused_and_others_are_unaffected() {
     let options = Options::default().with(|config| config.max_waiters = 2000);
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let leader = cluster.leader().await;
     let caller = Arc::new(cluster.caller(leader).await);
     let token = hold(&caller, "k").await;
