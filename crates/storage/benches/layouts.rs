@@ -1,4 +1,4 @@
-//! Compares three places for results in RocksDB. `docs/internals/storage.md` has the figures.
+//! Compares three places for results in RocksDB. The crate's documentation has the figures.
 //!
 //! Memtables, levels and files have a fortieth of a node's sizes. So a million records make a tree as
 //! deep as that of a node with 40 million. Linux only.

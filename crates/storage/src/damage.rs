@@ -18,9 +18,9 @@ const LIST_BYTES: usize = 64 * 1024;
 /// The system's error text when a process, or the whole machine, has too many open files. RocksDB
 /// reports such texts without an error number.
 pub(crate) const NO_DESCRIPTOR: &str = "Too many open files";
+pub(crate) const NO_SPACE: &str = "No space left on device";
 /// Errors that say nothing of a file.
-const SHORTAGES: [&str; 4] =
-    [NO_DESCRIPTOR, "No space left on device", "quota exceeded", "Cannot allocate memory"];
+const SHORTAGES: [&str; 4] = [NO_DESCRIPTOR, NO_SPACE, "quota exceeded", "Cannot allocate memory"];
 
 /// Whether the error is damage, or is if it persists.
 pub(crate) fn may_be_damage(error: &io::Error) -> bool {

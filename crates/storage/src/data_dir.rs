@@ -19,6 +19,8 @@ pub(crate) const SUCCESSORS: &str = "successors";
 /// The directory of the state's LSM trees. Each has a number as its name.
 pub(crate) const STATE: &str = "state";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
+/// An ext4 volume has this directory at its top. Only root can open it.
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 /// The suffix of the directory [`beside`] a data directory in which a recovery works.
 pub(crate) const SCRATCH: &str = "recovering";
 

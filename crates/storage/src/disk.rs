@@ -14,8 +14,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::budget::Budget;
 
 pub(crate) mod compactor;
+pub(crate) mod log_watch;
 
 use compactor::Compactor;
+use log_watch::LogWatch;
 
 /// The suffix of an unfinished directory. The next start removes those that a crash has left.
 pub(crate) const UNFINISHED: &str = ".tmp";
@@ -102,9 +104,6 @@ impl Drop for Directory {
 /// Called with a key and its value. Returns whether to continue.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
-/// Called with the path of a file that was deleted.
-pub(crate) type OnLoss = Box<dyn FnOnce(&Path) + Send>;
-
 /// What a database knows of a key without reading the disk.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Cached {
@@ -148,9 +147,9 @@ pub(crate) trait Database: Debug + Send + Sync {
     fn write_zeros_ahead(&self, _bytes: u64, _min_free: u64) -> io::Result<()> {
         Ok(())
     }
-    /// Calls `on_loss` within a second if the current write-ahead log is deleted while this is open.
-    fn watch_log(&self, _on_loss: OnLoss) -> io::Result<()> {
-        Ok(())
+    /// None if no other program can touch the write-ahead log.
+    fn watch_log(self: Arc<Self>) -> io::Result<Option<Box<dyn LogWatch>>> {
+        Ok(None)
     }
     /// Makes the database durable as of a moment during the call, and puts a copy into the new
     /// directory `to`.

@@ -109,6 +109,29 @@
 //!
 //! `docs/internals/storage.md` has the layout of the state, and how dead space is freed.
 //!
+//! # The layout of results
+//!
+//! `cargo bench -p tenure-storage --bench layouts` compares three layouts in a tree as deep as that of
+//! 40 million records. The figures are per record, from one run (`quick` profile, 2 GHz Xeon, files in
+//! memory). A scan reads all records by name, as a backup does. The state uses tables by name.
+//!
+//! | result | layout | bytes | bytes written | CPU, µs | scan: reads | scan: CPU, µs |
+//! |---|---|---|---|---|---|---|
+//! | JSON, 570 bytes | blob files | 673 | 1,057 | 18.7 | 1.01 | 6.0 |
+//! | | **tables by name** | 194 | 1,215 | 26.8 | 0.04 | 1.1 |
+//! | | tables by deadline | 197 | 535 | 16.4 | 0.96 | 26.4 |
+//! | random, 256 bytes | blob files | 432 | 722 | 15.3 | 1.01 | 6.0 |
+//! | | **tables by name** | 350 | 2,348 | 29.5 | 0.02 | 1.0 |
+//! | | tables by deadline | 353 | 612 | 13.8 | 0.93 | 22.2 |
+//!
+//! Two designs for expiry would save compactions, and were rejected:
+//!
+//! - A **compaction filter** could drop expired records without deletions. But RocksDB then reads every
+//!   blob in each compaction, and its Rust binding cannot turn the filter off for stores with large
+//!   results.
+//! - **Universal compaction** writes less. But a manual compaction then takes all files at once, so
+//!   neither a sweep nor a scrub could work in slices on a nearly full disk.
+//!
 //! # Caveats
 //!
 //! - A disk that reports a sync without doing it loses acknowledged entries. If the state was
@@ -118,10 +141,11 @@
 //!   of the file, RocksDB takes the record for a torn write and ignores the rest of the log. Any
 //!   other damage is refused, except what a power cut leaves of a record that was never synced:
 //!   `src/rocks/wal.rs` tells the two apart.
-//! - The files `log/*.log` are that write-ahead log, not text. A node stops if the current one is
-//!   deleted, and refuses to start without any. It cannot see that one was emptied, or an older one
-//!   removed. Only its peers notice that, as after a disk was put back to an earlier copy. So keep log
-//!   rotation away from the data directory.
+//! - The files `log/*.log` are that write-ahead log, not text. An open log saves its contents from
+//!   memory if one is deleted or replaced, or the newest is truncated ([`LogStore::last_loss`]). A
+//!   start refuses a directory without any, but cannot see that one was emptied or removed while
+//!   the log was closed. Only the node's peers notice that, as after a disk was put back to an earlier
+//!   copy. So keep log rotation away from the data directory.
 //! - A start checks the place and the checksum of every log entry. It cannot leave that for later: a
 //!   node with a damaged entry must not vote as if it had it. It decodes only the entries that are
 //!   not committed or not in the state, unless a raise of the version is not committed yet.
@@ -157,7 +181,7 @@ mod work;
 
 pub use data_dir::DirLock;
 pub use fail::FailStop;
-pub use log::{EntryTimes, LogStore, LogTimes, SyncedLog};
+pub use log::{EntryTimes, LogLoss, LogStore, LogTimes, SyncedLog};
 pub use observe::{Changes, LogCounters, Observer, StateCounters};
 /// The name of [`reassign_node_id`] in earlier releases.
 pub use open::reassign_node_id as hand_over;

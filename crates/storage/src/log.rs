@@ -46,6 +46,7 @@ mod deferred;
 mod latency;
 mod memory;
 mod purged;
+mod rescue;
 mod stored;
 mod synced;
 mod times;
@@ -55,6 +56,8 @@ mod zeros_ahead;
 
 use latency::Latency;
 use memory::{Memory, Reading};
+pub use rescue::LogLoss;
+use rescue::{Losses, Rescue};
 pub(crate) use stored::required_version;
 use stored::{REQUIRED_VERSION, VOTE, key};
 pub use synced::SyncedLog;
@@ -70,6 +73,8 @@ const APPLY_ENTRIES: u64 = 256;
 #[derive(Debug, Clone)]
 pub struct LogStore {
     shared: Arc<Shared>,
+    /// Dropped before the writer, which may be waiting for it.
+    _rescue: Arc<Rescue>,
     writer: Arc<Writer>,
     /// See [`LogStore::with_deferred_reads`].
     defers_reads: bool,
@@ -98,6 +103,7 @@ struct Shared {
     /// When the writer began its current write; none while it is idle.
     writing: Mutex<Option<Instant>>,
     latency: Mutex<Latency>,
+    losses: Losses,
     /// The index of the last entry that apply has taken.
     applying: AtomicU64,
     /// The free space, in bytes, below which the node refuses new records.
@@ -121,20 +127,13 @@ impl LogStore {
         versions: Versions,
     ) -> io::Result<Self> {
         let memory = Memory::load(&*db)?;
-        let stop = fail.clone();
-        db.watch_log(Box::new(move |file| {
-            stop.raise(format_args!(
-                "the write-ahead log {} was deleted, so the last entries and votes are lost: replace \
-                 the node. `tenure doctor` prints the steps",
-                file.display()
-            ));
-        }))?;
         let shared = Arc::new(Shared {
             db,
             memory: RwLock::new(memory),
             durable: watch::Sender::new(0),
             writing: Mutex::default(),
             latency: Mutex::default(),
+            losses: Losses::default(),
             counters: LogCounters::default(),
             times: Arc::default(),
             fail,
@@ -145,7 +144,8 @@ impl LogStore {
             _lock: lock,
         });
         let writer = Arc::new(Writer::start(workers, Arc::clone(&shared))?);
-        Ok(Self { shared, writer, defers_reads: false })
+        let _rescue = Arc::new(Rescue::start(&shared)?);
+        Ok(Self { shared, _rescue, writer, defers_reads: false })
     }
 
     /// What a log holds that is not opened. Checks all entries.

@@ -4,8 +4,8 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, mpsc};
 
 use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
@@ -17,11 +17,10 @@ use rustix::fs::OFlags;
 use tenure_rocksdb as _;
 
 use crate::budget::Budget;
-use crate::data_dir::LOCK;
+use crate::data_dir::{LOCK, LOST_AND_FOUND};
 use crate::disk::compactor::{Compactor, is_data};
-use crate::disk::{
-    Batch, Cached, Change, Database, Disk, Durability, Family, Layout, OnLoss, Visit,
-};
+use crate::disk::log_watch::LogWatch;
+use crate::disk::{Batch, Cached, Change, Database, Disk, Durability, Family, Layout, Visit};
 
 mod blobs;
 mod compact;
@@ -70,16 +69,7 @@ impl RocksDisk {
         without_disk.set_read_tier(ReadTier::BlockCache);
         let (budget, shapes) = (self.budget, Mutex::new(shapes));
         let is_relocating = AtomicBool::new(false);
-        Arc::new(Rocks {
-            watch: Mutex::default(),
-            db,
-            layout,
-            budget,
-            shapes,
-            is_relocating,
-            without_disk,
-            readahead,
-        })
+        Arc::new(Rocks { db, layout, budget, shapes, is_relocating, without_disk, readahead })
     }
 }
 
@@ -89,7 +79,10 @@ impl Disk for RocksDisk {
         let path = dir.join(LOCK);
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         match file.try_lock() {
-            Ok(()) => Ok(Box::new(file)),
+            // systemd-tmpfiles deletes old files, but spares a directory that is locked.
+            Ok(()) => {
+                Ok(Box::new((file, File::open(dir).inspect(|it| drop(it.try_lock_shared())))))
+            }
             Err(TryLockError::WouldBlock) => {
                 Err(io::Error::new(io::ErrorKind::ResourceBusy, "another process has it open"))
             }
@@ -177,7 +170,7 @@ impl Disk for RocksDisk {
     }
 
     fn sync_all(&self, dir: &Path) -> io::Result<()> {
-        for name in self.list(dir)? {
+        for name in self.list(dir)?.into_iter().filter(|name| name != LOST_AND_FOUND) {
             File::open(dir.join(name))?.sync_all()?;
         }
         File::open(dir)?.sync_all()
@@ -230,8 +223,6 @@ impl std::fmt::Debug for RocksDisk {
 }
 
 struct Rocks {
-    /// Dropping it ends [`Database::watch_log`].
-    watch: Mutex<Option<mpsc::Sender<()>>>,
     db: DB,
     layout: Layout,
     budget: Budget,
@@ -326,9 +317,8 @@ impl Database for Rocks {
         zeros::write_ahead(self.db.path(), bytes, min_free)
     }
 
-    fn watch_log(&self, on_loss: OnLoss) -> io::Result<()> {
-        *self.watch.lock() = Some(wal::watch(self.db.path(), on_loss)?);
-        Ok(())
+    fn watch_log(self: Arc<Self>) -> io::Result<Option<Box<dyn LogWatch>>> {
+        Ok(Some(Box::new(wal::Watch::new(self)?)))
     }
 
     fn checkpoint(&self, to: &Path) -> io::Result<()> {

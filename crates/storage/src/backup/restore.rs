@@ -19,7 +19,7 @@ use tenure_state_machine::{
 };
 
 use super::{BackupError, Reader, Summary};
-use crate::data_dir::{LOCK, LOG, NEW_LOG, RESTORING, SNAPSHOTS, STATE};
+use crate::data_dir::{LOCK, LOG, LOST_AND_FOUND, NEW_LOG, RESTORING, SNAPSHOTS, STATE};
 use crate::disk::Disk as Files;
 use crate::open::{Disk, create_log};
 use crate::state::{Loader, Meta, Snapshots};
@@ -111,7 +111,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Takes `dir`. It must be empty, not exist, or hold what a killed restore has left.
+    /// Takes `dir`. It must not exist, be empty like a new volume, or hold what a killed restore has left.
     ///
     /// # Errors
     /// [`BeginError::NotEmpty`], [`BeginError::Disk`].
@@ -121,9 +121,8 @@ impl Target {
         let check_free = || {
             let names = files.list(dir).map_err(failed)?;
             let is_marked = names.iter().any(|name| name == RESTORING);
-            let is_ours =
-                |name: &String| name == LOCK || is_marked && UNFINISHED.contains(&&**name);
-            let is_free = names.iter().all(is_ours);
+            let is_ours = |name: &str| name == LOCK || is_marked && UNFINISHED.contains(&name);
+            let is_free = names.iter().all(|name| name == LOST_AND_FOUND || is_ours(name));
             is_free.then_some(()).ok_or_else(|| BeginError::NotEmpty { dir: dir.to_owned() })
         };
         check_free()?;

@@ -78,6 +78,7 @@ impl Work for GroupCommit {
     fn process(&mut self, first: Write, more: &mut Queue<Write>) -> ControlFlow<()> {
         let shared = &self.shared;
         let (mut group, mut bytes) = (vec![first], 0);
+        let permit = shared.permit_write();
         let gathered = gather(&mut group, more);
         let written = shared.fail.check().and(gathered).and_then(|(mut batch, entries)| {
             let last = group.last().map_or(0, |write| write.sequence);
@@ -88,6 +89,7 @@ impl Work for GroupCommit {
         });
         *shared.writing.lock() = None;
         let written = shared.fail.guard("the log could not be written", written);
+        drop(permit);
         finish(shared, group, &written);
         if written.is_err() {
             return ControlFlow::Break(());

@@ -1,4 +1,4 @@
-//! The options of both databases. `docs/internals/storage.md` has the measurements behind them.
+//! The options of both databases. The crate's documentation has the measurements behind them.
 
 use std::io;
 

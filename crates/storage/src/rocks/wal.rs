@@ -46,7 +46,7 @@ use fragment::{
     sequence,
 };
 use verdict::{Sign, Verdict};
-pub(super) use watch::watch;
+pub(super) use watch::Watch;
 
 /// A disk writes a sector of this size, in bytes, completely or not at all. Larger units consist of
 /// them.
@@ -58,6 +58,9 @@ const MOST_APART: u64 = 1 << 30;
 
 /// The file that has the name of the manifest.
 const CURRENT: &str = "CURRENT";
+
+/// Marks a database that has lost a log file, until its memtables are flushed.
+const UNSAVED: &str = "UNSAVED";
 
 /// The last byte of each record.
 pub(super) const END: u8 = 0xff;
@@ -128,8 +131,16 @@ pub(super) fn check_headers(dir: &Path) -> io::Result<()> {
 /// Fails if a database has lost all its log files, for example to a job that removes `*.log`. RocksDB
 /// would open it without the last entries and votes. It writes its options after its first log file.
 ///
-/// Also fails if it has lost [`CURRENT`], because RocksDB would begin a new manifest.
+/// Also fails if it has lost [`CURRENT`], because RocksDB would begin a new manifest, or if it is
+/// marked as [`UNSAVED`].
 pub(super) fn check_present(dir: &Path) -> io::Result<()> {
+    if dir.join(UNSAVED).try_exists()? {
+        let why = format!(
+            "the node lost a file log/*.log, and stopped before it had saved the last entries and \
+             votes (it left the marker log/{UNSAVED})"
+        );
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    }
     let was_opened = list(dir)?.iter().any(|name| name.starts_with("OPTIONS-"));
     if was_opened && newest(dir)?.is_none() {
         let why = "the files log/*.log are missing, so the last entries and votes are lost";

@@ -1,139 +1,223 @@
-//! Notices that the current log file was deleted. Writes and syncs of such a file still succeed.
+//! [`LogWatch`] for RocksDB.
 //!
-//! RocksDB deletes a log file only after it has created the next one. So a file without links and
-//! without a successor was deleted by someone else. The file and its directory are held by their
-//! descriptors, so a rename changes nothing. NFS keeps a link to each open file, and is not covered.
+//! RocksDB needs a log file until all its records are in tables, and says which files those are.
+//! Such a file is lost if its name is gone or has another inode. The newest file is also lost if its
+//! first record has changed. The directory is held by its descriptor, so a rename changes nothing.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::io::{self, Read as _, Seek as _};
+use std::sync::Arc;
 
-use rustix::fs::{Dir, Mode, OFlags, openat};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, fsync, linkat, openat, stat, unlinkat};
+use rustix::io::Errno;
 
-use super::log_number;
-use crate::disk::OnLoss;
+use super::fragment::{BLOCK, intact};
+use super::{CURRENT, UNSAVED, log_number};
+use crate::damage::NO_SPACE;
+use crate::disk::compactor::Compactor as _;
+use crate::disk::log_watch::{LogWatch, Loss, NotSaved};
+use crate::disk::{Batch, Database as _, Durability, Family};
+use crate::rocks::{Rocks, error};
 
-/// The time between two checks. A replaced file keeps its disk space for up to this long.
-const INTERVAL: Duration = Duration::from_millis(250);
+/// What a flush needs beside the size of the memtables, with a wide margin.
+const SPARE_BYTES: u64 = 8 * 1024 * 1024;
+const SPARE_DESCRIPTORS: usize = 16;
+const LACKS_SPACE: NotSaved = NotSaved::Yet("its disk lacks space or inodes");
 
-/// Watches the log in `dir` from a thread, until the result is dropped.
-pub(crate) fn watch(dir: &Path, on_loss: OnLoss) -> io::Result<mpsc::Sender<()>> {
-    let (handle, dropped) = mpsc::channel();
-    let (mut current, dir) = (Current::open(dir)?, dir.to_owned());
-    // This file system does not count links.
-    if current.is_deleted()? {
-        return Ok(handle);
-    }
-    std::thread::Builder::new().name("log-watch".to_owned()).spawn(move || {
-        let mut was_deleted = false;
-        while dropped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            // An error, such as a lack of descriptors, proves nothing. A broken disk fails the next sync.
-            let is_deleted = current.is_deleted().unwrap_or(false);
-            // A listing is not atomic, so a single one can miss the successor.
-            if is_deleted && was_deleted {
-                return on_loss(&dir.join(current.name));
-            }
-            was_deleted = is_deleted;
-        }
-    })?;
-    Ok(handle)
-}
+/// The names in a directory, with their inodes.
+type Listing = BTreeMap<String, u64>;
 
-/// The newest log file that was seen in a directory.
-struct Current {
+pub(crate) struct Watch {
+    rocks: Arc<Rocks>,
     dir: Dir,
-    name: String,
+    /// The inode with which each needed log file was first seen, by its number.
+    inodes: BTreeMap<u64, u64>,
+    newest: Option<Newest>,
+}
+
+impl LogWatch for Watch {
+    fn find_loss(&mut self) -> Option<Loss> {
+        // An error proves nothing. A broken disk fails the next sync.
+        self.look().ok().flatten().inspect(|_| self.mark())
+    }
+
+    fn save(&mut self, barrier: Batch) -> Result<(), NotSaved> {
+        self.mark();
+        self.check_other_files().map_err(NotSaved::Ever)?;
+        self.check_resources()?;
+        let written = self.rocks.write(barrier, Durability::Synced);
+        written.and_then(|()| self.rocks.flush()).map_err(|error| {
+            // This is the only error from which RocksDB recovers by itself.
+            if error.to_string().contains(NO_SPACE) { LACKS_SPACE } else { NotSaved::Ever(error) }
+        })?;
+        self.check_other_files().map_err(NotSaved::Ever)?;
+        match self.look().map_err(NotSaved::Ever)? {
+            Some(_) => Err(NotSaved::Yet("its new file was lost too")),
+            None => self.unmark().map_err(NotSaved::Ever),
+        }
+    }
+}
+
+impl Watch {
+    pub(in crate::rocks) fn new(rocks: Arc<Rocks>) -> io::Result<Self> {
+        let dir = Dir::new(File::open(rocks.db.path())?)?;
+        let mut watch = Self { rocks, dir, inodes: BTreeMap::new(), newest: None };
+        watch.look()?;
+        Ok(watch)
+    }
+
+    /// Returns the same loss until RocksDB no longer needs the file.
+    fn look(&mut self) -> io::Result<Option<Loss>> {
+        let (first, sequence) = (self.first_needed()?, self.rocks.db.latest_sequence_number());
+        let listing = self.list()?;
+        for (name, inode) in &listing {
+            if let Some(number) = log_number(name) {
+                self.inodes.entry(number).or_insert(*inode);
+            }
+        }
+        self.inodes.retain(|number, _| *number >= first);
+        let Some(&newest) = self.inodes.keys().last() else {
+            return Ok(Some(self.loss(first, "deleted")));
+        };
+        let mut suspects = BTreeMap::new();
+        if self.has_changed(newest, sequence) {
+            suspects.insert(newest, "truncated or overwritten");
+        }
+        suspects.extend(self.inodes.iter().filter_map(|(&number, inode)| {
+            match listing.get(&name(number)) {
+                None => Some((number, "deleted or renamed")),
+                Some(found) => (found != inode).then_some((number, "replaced")),
+            }
+        }));
+        // RocksDB may have deleted a file since the beginning of this call.
+        let lost = suspects.range(self.first_needed()?..).next_back();
+        Ok(lost.map(|(number, how)| self.loss(*number, how)))
+    }
+
+    /// Whether the newest file has lost its first record. `sequence` is from before the listing in which
+    /// the file was the newest.
+    fn has_changed(&mut self, number: u64, sequence: u64) -> bool {
+        if self.newest.as_ref().is_none_or(|newest| newest.number != number) {
+            self.newest = self.open(&name(number)).ok().map(|file| Newest {
+                number,
+                file,
+                seen_at: self.rocks.db.latest_sequence_number(),
+                first_record: None,
+            });
+        }
+        self.newest.as_mut().is_some_and(|newest| newest.has_changed(sequence).unwrap_or(false))
+    }
+
+    /// The number of the oldest log file that RocksDB needs.
+    fn first_needed(&self) -> io::Result<u64> {
+        self.rocks.property(Family::Meta, "min-log-number-to-keep")
+    }
+
+    /// A deleted directory is empty. Needs no new descriptor.
+    fn list(&mut self) -> io::Result<Listing> {
+        self.dir.rewind();
+        let entries = self.dir.by_ref().map(|entry| {
+            let entry = entry?;
+            Ok((entry.file_name().to_string_lossy().into_owned(), entry.ino()))
+        });
+        entries.collect()
+    }
+
+    fn open(&self, name: &str) -> Result<File, Errno> {
+        Ok(openat(self.dir.fd()?, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?.into())
+    }
+
+    fn loss(&self, number: u64, how: &'static str) -> Loss {
+        Loss { file: self.rocks.db.path().join(name(number)), how }
+    }
+
+    /// Fails if more than log files is gone. A flush would succeed, and save nothing.
+    fn check_other_files(&mut self) -> io::Result<()> {
+        let (path, held) = (stat(self.rocks.db.path()), self.dir.stat()?);
+        if !path.is_ok_and(|it| (it.st_dev, it.st_ino) == (held.st_dev, held.st_ino)) {
+            return Err(io::Error::other("its directory was deleted or moved"));
+        }
+        let (before, listing, after) = (self.tables()?, self.list()?, self.tables()?);
+        let mut needed = before.intersection(&after).map(String::as_str).chain([CURRENT]);
+        let has_manifest = listing.keys().any(|name| name.starts_with("MANIFEST-"));
+        if has_manifest && needed.all(|name| listing.contains_key(name)) {
+            return Ok(());
+        }
+        Err(io::Error::other("other files of its directory are gone too"))
+    }
+
+    fn tables(&self) -> io::Result<BTreeSet<String>> {
+        let tables = self.rocks.db.live_files().map_err(error)?;
+        Ok(tables.iter().map(|table| table.name.trim_start_matches('/').to_owned()).collect())
+    }
+
+    /// After most errors of a flush, RocksDB refuses all writes until it is opened again. So a flush
+    /// begins only if it has what it needs.
+    fn check_resources(&self) -> Result<(), NotSaved> {
+        let usage = self.rocks.usage().map_err(NotSaved::Ever)?;
+        if usage.free < usage.unflushed + SPARE_BYTES {
+            return Err(LACKS_SPACE);
+        }
+        match (0..SPARE_DESCRIPTORS).map(|_| self.open(".")).collect::<Result<Vec<_>, _>>() {
+            Ok(_) => Ok(()),
+            Err(Errno::MFILE | Errno::NFILE) => Err(NotSaved::Yet("too many files are open")),
+            Err(errno) => Err(NotSaved::Ever(errno.into())),
+        }
+    }
+
+    /// The mark is a hard link, which needs no descriptor, inode or data block.
+    fn mark(&self) {
+        let Ok(dir) = self.dir.fd() else { return };
+        let marked = linkat(dir, CURRENT, dir, UNSAVED, AtFlags::empty()).and_then(|()| fsync(dir));
+        if let Some(error) = marked.err().filter(|errno| *errno != Errno::EXIST) {
+            tracing::debug!(%error, "the log could not be marked as unsaved");
+        }
+    }
+
+    /// First removes the files that RocksDB is about to delete: a start would take a truncated one
+    /// for damage.
+    fn unmark(&mut self) -> io::Result<()> {
+        let first = self.first_needed()?;
+        let mut names = Vec::from_iter(self.list()?.into_keys());
+        names.retain(|name| log_number(name).is_some_and(|number| number < first));
+        let dir = self.dir.fd()?;
+        for name in names.iter().map(String::as_str).chain([UNSAVED]) {
+            match unlinkat(dir, name, AtFlags::empty()) {
+                Ok(()) | Err(Errno::NOENT) => fsync(dir)?,
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn name(number: u64) -> String {
+    format!("{number:06}.log")
+}
+
+/// The log file that RocksDB writes to.
+struct Newest {
+    number: u64,
     file: File,
+    /// RocksDB's sequence number after this file was first seen. Later writes are in this file.
+    seen_at: u64,
+    /// Only its part in the first block.
+    first_record: Option<Vec<u8>>,
 }
 
-impl Current {
-    fn open(dir: &Path) -> io::Result<Self> {
-        let mut dir = Dir::new(File::open(dir)?)?;
-        let name = newest(&mut dir)?.ok_or(io::ErrorKind::NotFound)?;
-        Ok(Self { file: open_in(&dir, &name)?, dir, name })
+impl Newest {
+    fn has_changed(&mut self, sequence: u64) -> io::Result<bool> {
+        let mut block = Vec::with_capacity(BLOCK);
+        self.file.rewind()?;
+        (&self.file).take(BLOCK as u64).read_to_end(&mut block)?;
+        if let Some(record) = &self.first_record {
+            return Ok(!block.starts_with(record));
+        }
+        self.first_record = intact(&block, 0).and_then(|(_, end)| Some(block.get(..end)?.to_vec()));
+        Ok(self.first_record.is_none() && sequence > self.seen_at)
     }
-
-    /// Moves on to a newer file, if there is one.
-    fn is_deleted(&mut self) -> io::Result<bool> {
-        // Before the listing, which then has the successor of a file that RocksDB has deleted.
-        let links = self.file.metadata()?.nlink();
-        let newer = newest(&mut self.dir)?.filter(|name| log_number(name) > log_number(&self.name));
-        let Some(name) = newer else { return Ok(links == 0) };
-        (self.file, self.name) = (open_in(&self.dir, &name)?, name);
-        Ok(false)
-    }
-}
-
-/// The name of the newest log file. A deleted directory has none.
-fn newest(dir: &mut Dir) -> io::Result<Option<String>> {
-    dir.rewind();
-    let names = dir.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-    let names = names.collect::<io::Result<Vec<_>>>()?.into_iter();
-    Ok(names.filter(|name| log_number(name).is_some()).max_by_key(|name| log_number(name)))
-}
-
-fn open_in(dir: &Dir, name: &str) -> io::Result<File> {
-    Ok(openat(dir.fd()?, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
 #[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use super::*;
-    use crate::disk::{Batch, Disk as _, Durability, Family, Layout};
-    use crate::rocks::RocksDisk;
-
-    #[test]
-    fn a_file_that_rocksdb_has_replaced_is_no_loss() {
-        let dir = tempfile::tempdir().unwrap();
-        let db = RocksDisk::new(1000).open(dir.path(), Layout::Log).unwrap();
-        let mut current = Current::open(dir.path()).unwrap();
-        for rotations in 1..4 {
-            let before = current.name.clone();
-            for _ in 0..rotations {
-                let mut batch = Batch::default();
-                batch.put(Family::Logs, b"key", Vec::new());
-                db.write(batch, Durability::Synced).unwrap();
-                db.compactor().unwrap().flush().unwrap();
-            }
-            assert!(!current.is_deleted().unwrap());
-            assert_ne!(current.name, before);
-        }
-        fs::remove_file(dir.path().join(&current.name)).unwrap();
-        assert!(current.is_deleted().unwrap());
-    }
-
-    #[test]
-    fn neither_an_older_file_nor_a_copy_hides_a_loss() {
-        let dir = tempfile::tempdir().unwrap();
-        let [older, newer] = ["999999.log", "1000000.log"].map(|name| dir.path().join(name));
-        fs::write(older, "").unwrap();
-        let mut current = Current::open(dir.path()).unwrap();
-        fs::write(&newer, "").unwrap();
-        assert!(!current.is_deleted().unwrap());
-        fs::remove_file(&newer).unwrap();
-        assert!(current.is_deleted().unwrap());
-        fs::write(&newer, "").unwrap();
-        assert!(current.is_deleted().unwrap());
-    }
-
-    #[test]
-    fn a_renamed_directory_is_no_loss_until_it_is_deleted() {
-        let dir = tempfile::tempdir().unwrap();
-        let [old, new] = ["old", "new"].map(|name| dir.path().join(name));
-        fs::create_dir(&old).unwrap();
-        fs::write(old.join("000004.log"), "").unwrap();
-        let mut current = Current::open(&old).unwrap();
-        // The rename follows a rotation that was not seen yet.
-        fs::write(old.join("000008.log"), "").unwrap();
-        fs::remove_file(old.join("000004.log")).unwrap();
-        fs::rename(&old, &new).unwrap();
-        assert!((0..2).all(|_| !current.is_deleted().unwrap()));
-        fs::remove_dir_all(&new).unwrap();
-        assert!(current.is_deleted().unwrap());
-    }
-}
+mod tests;

@@ -1,0 +1,175 @@
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::disk::{Database, Disk as _, Layout};
+use crate::rocks::{RocksDisk, wal};
+
+struct Log {
+    watch: Box<dyn LogWatch>,
+    db: Arc<dyn Database>,
+    dir: PathBuf,
+    _folder: TempDir,
+}
+
+fn open(dir: &Path) -> io::Result<Arc<dyn Database>> {
+    RocksDisk::new(1000).open(dir, Layout::Log)
+}
+
+fn batch(family: Family, key: &str) -> Batch {
+    let mut batch = Batch::default();
+    batch.put(family, key, vec![1]);
+    batch
+}
+
+impl Log {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path().join("log");
+        let db = open(&dir).unwrap();
+        let watch = Arc::clone(&db).watch_log().unwrap().unwrap();
+        Self { watch, db, dir, _folder: folder }
+    }
+
+    fn write(&self, family: Family, key: &str) {
+        self.db.write(batch(family, key), Durability::Synced).unwrap();
+    }
+
+    fn rotate(&self) {
+        self.write(Family::Logs, "rotate");
+        self.db.compactor().unwrap().flush().unwrap();
+    }
+
+    fn newest(&self) -> PathBuf {
+        wal::newest(&self.dir).unwrap().unwrap()
+    }
+
+    fn save(&mut self) -> Result<(), NotSaved> {
+        self.watch.save(batch(Family::Meta, "barrier"))
+    }
+
+    /// Opens what a kill would leave.
+    fn after_kill(&self) -> io::Result<Arc<dyn Database>> {
+        let copy = self.dir.with_extension(rand::random::<u64>().to_string());
+        RocksDisk::new(1000).copy_checkpoint(&self.dir, &copy).unwrap();
+        open(&copy)
+    }
+}
+
+type Accident = fn(&Path);
+
+const ACCIDENTS: [(&str, Accident); 4] = [
+    ("deleted or renamed", |file| fs::remove_file(file).unwrap()),
+    ("replaced", |file| {
+        fs::rename(file, file.with_extension("log.1")).unwrap();
+        fs::write(file, "").unwrap();
+    }),
+    ("truncated or overwritten", |file| fs::write(file, "").unwrap()),
+    ("truncated or overwritten", |file| fs::write(file, "a line of text\n".repeat(9)).unwrap()),
+];
+
+#[test]
+fn a_file_that_rocksdb_has_replaced_is_no_loss() {
+    let mut log = Log::new();
+    for rotations in 0..4 {
+        (0..rotations).for_each(|_| log.rotate());
+        log.db.write_zeros_ahead(4096, 0).unwrap();
+        assert_eq!([(); 2].map(|()| log.watch.find_loss()), [None, None]);
+        log.write(Family::Meta, "vote");
+        assert_eq!(log.watch.find_loss(), None);
+    }
+}
+
+#[test]
+fn each_loss_refuses_a_start_until_it_is_saved() {
+    let mut log = Log::new();
+    for (round, (how, accident)) in ACCIDENTS.into_iter().enumerate() {
+        let key = round.to_string();
+        log.write(Family::Logs, &key);
+        assert_eq!(log.watch.find_loss(), None);
+        let file = log.newest();
+        accident(&file);
+        log.write(Family::Meta, &key);
+        assert_eq!(log.watch.find_loss(), Some(Loss { file, how }));
+        assert!(log.after_kill().unwrap_err().to_string().contains(UNSAVED));
+        log.save().unwrap();
+        assert_eq!(log.watch.find_loss(), None);
+        let db = log.after_kill().unwrap();
+        for family in [Family::Logs, Family::Meta] {
+            assert!(db.get(family, key.as_bytes()).unwrap().is_some(), "{how}: {family:?}");
+        }
+    }
+}
+
+#[test]
+fn a_file_that_was_lost_before_it_was_seen_is_a_loss() {
+    for (how, accident) in ACCIDENTS {
+        let mut log = Log::new();
+        log.rotate();
+        log.write(Family::Logs, "before");
+        accident(&log.newest());
+        log.watch.find_loss();
+        log.write(Family::Logs, "after");
+        assert!(log.watch.find_loss().is_some(), "{how}");
+    }
+}
+
+#[test]
+fn a_log_with_empty_memtables_gets_a_new_file() {
+    let mut log = Log::new();
+    log.rotate();
+    assert_eq!(log.watch.find_loss(), None);
+    fs::remove_file(log.newest()).unwrap();
+    assert!(log.watch.find_loss().is_some());
+    log.save().unwrap();
+    log.write(Family::Meta, "vote");
+    assert!(log.after_kill().unwrap().get(Family::Meta, b"vote").unwrap().is_some());
+}
+
+#[test]
+fn an_older_file_with_the_vote_is_watched_too() {
+    let mut log = Log::new();
+    log.write(Family::Meta, "vote");
+    let older = log.newest();
+    // Only the full memtable is flushed.
+    while log.newest() == older {
+        let mut entry = Batch::default();
+        entry.put(Family::Logs, "entry", vec![1; 1 << 20]);
+        log.db.write(entry, Durability::Buffered).unwrap();
+    }
+    assert_eq!(log.watch.find_loss(), None);
+    fs::remove_file(&older).unwrap();
+    assert_eq!(log.watch.find_loss().unwrap().file, older);
+    log.save().unwrap();
+    assert_eq!(log.watch.find_loss(), None);
+}
+
+#[test]
+fn a_log_that_has_lost_other_files_cannot_be_saved() {
+    for part in [".sst", CURRENT, "MANIFEST-"] {
+        let mut log = Log::new();
+        log.rotate();
+        for name in crate::rocks::list(&log.dir).unwrap() {
+            if name.contains(part) || log_number(&name).is_some() {
+                drop(fs::remove_file(log.dir.join(name)));
+            }
+        }
+        assert!(log.watch.find_loss().is_some());
+        assert!(matches!(log.save(), Err(NotSaved::Ever(_))), "{part}");
+    }
+}
+
+#[test]
+fn a_renamed_directory_is_no_loss_until_it_is_deleted() {
+    let mut log = Log::new();
+    // The rename follows a rotation that was not seen yet.
+    log.rotate();
+    let renamed = log.dir.with_extension("renamed");
+    fs::rename(&log.dir, &renamed).unwrap();
+    assert_eq!([(); 2].map(|()| log.watch.find_loss()), [None, None]);
+    fs::remove_dir_all(&renamed).unwrap();
+    assert!(log.watch.find_loss().is_some());
+    assert!(matches!(log.save(), Err(NotSaved::Ever(_))));
+}
