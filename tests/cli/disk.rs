@@ -12,12 +12,12 @@ use tenure_jepsen::process::{binary, output, tenure};
 use tenure_jepsen::{eventually, http};
 
 #[path = "../skips/report.rs"]
-mod skips;
+pub(crate) mod skips;
 
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
 
 /// One node, whose exit code can be seen because it was restarted.
-fn single() -> (Cluster, PathBuf) {
+pub(crate) fn single() -> (Cluster, PathBuf) {
     let mut cluster = Cluster::of(1);
     cluster.kill(1);
     cluster.restart(1);
@@ -35,7 +35,7 @@ fn acquire(node: &str, key: &str) -> u16 {
     http::post(node, "/v1/acquire", &json!({ "scope": "s", "key": key })).status
 }
 
-fn current_log(dir: &Path) -> PathBuf {
+pub(crate) fn current_log(dir: &Path) -> PathBuf {
     let files = fs::read_dir(dir.join("log")).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|kind| kind == "log")).max().unwrap()
 }
@@ -43,14 +43,6 @@ fn current_log(dir: &Path) -> PathBuf {
 fn assert_stops(cluster: &mut Cluster, deleted: &Path) {
     assert_eq!(cluster.take(1).ends_within(STOPS_WITHIN).code(), Some(1));
     assert!(cluster.log(1).contains(&format!("{} was deleted", deleted.display())));
-}
-
-#[test]
-fn a_node_stops_when_its_log_is_deleted() {
-    let (mut cluster, dir) = single();
-    let log = current_log(&dir);
-    fs::remove_file(&log).unwrap();
-    assert_stops(&mut cluster, &log);
 }
 
 #[test]
@@ -155,7 +147,11 @@ fn a_start_names_the_damaged_file_and_the_next_step() {
 
 /// The start of a command that sees a new file system at `dir`. With 0 `inodes`, that counts none.
 fn with_inodes(inodes: u32, dir: &Path) -> Vec<String> {
-    let mount = format!(r#"mount -t tmpfs -o size=4g,nr_inodes={inodes} data "$0" && exec "$@""#);
+    with_tmpfs(&format!("size=4g,nr_inodes={inodes}"), dir)
+}
+
+pub(crate) fn with_tmpfs(options: &str, dir: &Path) -> Vec<String> {
+    let mount = format!(r#"mount -t tmpfs -o {options} data "$0" && exec "$@""#);
     let words =
         ["unshare", "--map-root-user", "--mount", "sh", "-c", &mount, dir.to_str().unwrap()];
     words.map(str::to_owned).into()

@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use tenure_jepsen::cluster::{Cluster, READY_WITHIN};
+use tenure_jepsen::cluster::{Cluster, Ports, READY_WITHIN};
 use tenure_jepsen::process::tenure;
 use tenure_jepsen::{eventually, http};
 use tenure_state_machine::ClusterVersion;
@@ -37,6 +37,27 @@ fn a_full_disk_and_a_peer_of_another_cluster_are_problems() {
     assert!(code == Some(1) && advice(&disk).contains("Do not delete any file"), "{disk}");
     let (code, peer) = examine(&flags, &["--cluster-id=other"], "peer");
     assert!(code == Some(1) && advice(&peer).contains("belongs to another cluster"), "{peer}");
+}
+
+#[test]
+fn a_data_directory_where_files_are_cleaned_up_is_a_warning() {
+    let ports = Ports::draw();
+    let warns = |dir: &str| {
+        let flags = ["doctor", "--id=1", "--http", &ports.http(1), "--rpc", &ports.rpc(1)];
+        let said = tenure(&flags).args(["--data-dir", dir]).output().unwrap().stdout;
+        String::from_utf8(said).unwrap().contains("where files are deleted or rotated")
+    };
+    assert!(["/tmp/tenure/1", "/var/tmp/tenure", "/var/log/tenure"].into_iter().all(warns));
+    assert!(!warns("/proc/tmp/tenure"));
+}
+
+#[test]
+fn a_damaged_sole_voter_is_advised_to_restore_a_backup() {
+    let cluster = Cluster::of(1);
+    let node = cluster.node(1);
+    fs::write(node.data_dir.join("DAMAGED"), "a checksum differs").unwrap();
+    let (_, data) = examine(&node.command[2..], &[], "data");
+    assert!(advice(&data).contains("Then restore a backup"), "{data}");
 }
 
 #[test]
@@ -112,7 +133,10 @@ fn damage_is_remembered_over_a_restart() {
     });
     // It leaves the damaged record to the leader, and keeps running.
     let name = json!({ "scope": "s", "key": "k" });
-    assert_eq!(http::post(&node.http, "/v1/acquire", &name).body()["outcome"], "replay");
+    assert_eq!(
+        http::post_with_retries(&node.http, "/v1/acquire", &name).body()["outcome"],
+        "replay"
+    );
     for (path, status) in
         [("/v1/scopes/s/keys/k?consistency=stale", 200), ("/v1/scopes/s/keys", 421)]
     {

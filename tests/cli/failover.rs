@@ -1,11 +1,15 @@
 //! What keeps a failover from stopping a healthy cluster, and the old cluster from returning after it.
 
+use std::io::{BufRead as _, BufReader};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::json;
 use tenure_jepsen::cluster::{Cluster, READY_WITHIN};
+use tenure_jepsen::process::{Process, tenure};
 use tenure_jepsen::{eventually, http};
 
 use crate::restore::{acquire, complete, restore_flags, run, serve, text, token};
@@ -49,6 +53,41 @@ fn recover_refuses_while_a_lost_voter_is_serving() {
     assert_eq!(recover(&cluster, 3, &[]).0, 2);
     let (code, _, said) = recover(&cluster, 3, &["--ignore-running-voters"]);
     assert_eq!(code, 0, "{said}");
+}
+
+/// As many of `count` connections as a port accepts.
+fn connections(address: &str, count: usize) -> Vec<TcpStream> {
+    let connect = || TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(2));
+    (0..count).map_while(|_| connect().ok()).collect()
+}
+
+/// Whether `recover` on node 3 begins to wait for a silent voter, after which it refuses.
+fn recover_finds_silence(cluster: &Cluster) -> bool {
+    let mut recover = tenure(&["recover", "--lost=1,2", "--data-dir"]);
+    recover.arg(&cluster.node(3).data_dir).args(FLAGS).stderr(Stdio::piped());
+    let mut process = Process::start(&mut recover);
+    let said = BufReader::new(process.0.stderr.take().unwrap());
+    said.lines().any(|line| line.unwrap().contains("is silent at"))
+}
+
+#[test]
+fn paused_voters_with_many_waiting_connections_are_not_taken_for_stopped() {
+    let mut cluster = with_a_stopped_node();
+    (1..=2).for_each(|id| cluster.pause(id));
+    let ports = cluster.nodes()[..2].iter().flat_map(|node| [&node.http, &node.rpc]);
+    let waiting = Vec::from_iter(ports.flat_map(|port| connections(port, 200)));
+    assert_eq!((waiting.len(), recover_finds_silence(&cluster)), (800, true));
+}
+
+#[test]
+fn a_voter_whose_http_backlog_is_full_is_found_at_its_rpc_port() {
+    let mut cluster = with_a_stopped_node();
+    (1..=2).for_each(|id| cluster.kill(id));
+    let node = cluster.node(1);
+    let [http, _rpc] = [&node.http, &node.rpc].map(|port| TcpListener::bind(port).unwrap());
+    rustix::net::listen(&http, 1).unwrap();
+    let waiting = connections(&node.http, 10);
+    assert!(waiting.len() < 10 && recover_finds_silence(&cluster));
 }
 
 #[test]

@@ -151,6 +151,32 @@ fn a_founder_that_was_installed_again_is_reported_by_both_clusters_and_keeps_ser
 }
 
 #[test]
+fn a_founder_without_its_voters_is_degraded_from_its_first_moment() {
+    for waits in [true, false] {
+        let mut sites = Sites::new(waits);
+        sites.start(1, format!("--id=1 {}", sites.bootstrap_flag(1, 1)));
+        // The request of `cluster health`, which waits for a leader.
+        let first = sites.responds(1, "/v1/cluster?consistency=linearizable");
+        let finding = if waits { "grants no lease until" } else { "has 1 of the 3 voters" };
+        assert!(first.contains(finding), "{first}");
+    }
+}
+
+#[test]
+fn a_split_is_reported_without_a_leader() {
+    let mut sites = Sites::new(false);
+    sites.found(1);
+    (2..=3).for_each(|site| sites.join(site));
+    sites.health(2, "3 of 3 voters");
+    sites.running.clear();
+    sites.wipe(1);
+    sites.found(1);
+    sites.restart(2);
+    sites.logs(2, "split cluster");
+    assert!(sites.health(2, "split cluster").starts_with("unhealthy"));
+}
+
+#[test]
 fn an_http_port_among_the_expected_peers_is_logged() {
     let mut sites = Sites::new(false);
     let (first, http) = (sites.bootstrap_flag(1, 1), sites.ports.http(1));

@@ -25,6 +25,7 @@ mod input;
 mod interrupts;
 mod limits;
 mod listing;
+mod lost_log;
 mod metrics;
 mod mistakes;
 mod openapi;

@@ -36,7 +36,7 @@ fn post(node: &str, path: &str, body: &Value) -> Answer {
 
 pub(crate) fn acquire(node: &str, key: &str) -> Answer {
     let body = json!({"scope": "mail", "key": key, "holder": "old", "lease_ms": 2000});
-    post(node, "/v1/acquire", &body)
+    http::post_with_retries(node, "/v1/acquire", &body)
 }
 
 pub(crate) fn token(answer: &Answer) -> u64 {
@@ -48,7 +48,7 @@ pub(crate) fn token(answer: &Answer) -> u64 {
 pub(crate) fn complete(node: &str, key: &str, token: u64) -> Answer {
     let payload = json!({"text": format!("result of {key}")});
     let body = json!({"scope": "mail", "key": key, "token": token, "payload": payload});
-    post(node, "/v1/complete", &body)
+    http::post_with_retries(node, "/v1/complete", &body)
 }
 
 /// Runs the binary, which must print one line of JSON. Returns its exit code, too.
@@ -294,6 +294,20 @@ fn each_restore_comes_after_the_one_before_whatever_its_backup() {
 }
 
 #[test]
+fn a_new_volume_counts_as_empty() {
+    let mut cluster = Cluster::of(1);
+    let (node, folder) = (cluster.node(1).clone(), tempfile::tempdir().unwrap());
+    let (file, volume) = (folder.path().join("tenure.backup"), folder.path().join("volume"));
+    assert_eq!(run(&["backup", "save", text(&file), "--endpoints", &node.http]).0, 0);
+    cluster.kill(1);
+    fs::create_dir_all(volume.join("lost+found")).unwrap();
+    let (code, _, err) =
+        run(&[&["restore", text(&file)][..], &restore_flags(&node, &volume)].concat());
+    assert!(code == 0 && volume.join("lost+found").exists(), "{code} {err}");
+    drop(serve(&node, &volume, &[]));
+}
+
+#[test]
 fn an_empty_cluster_does_not_prune_the_backups_of_the_one_that_it_replaced() {
     let mut cluster = Cluster::of(1);
     let (node, directory) = (cluster.node(1).clone(), tempfile::tempdir().unwrap());
@@ -371,7 +385,7 @@ fn a_scrub_leaves_no_erased_byte_on_any_member_that_answers() {
         let token = token(&acquire(&leader, key));
         let body =
             json!({"scope": "mail", "key": key, "token": token, "payload": {"text": result}});
-        assert_eq!(post(&leader, "/v1/complete", &body).status, 200);
+        assert_eq!(http::post_with_retries(&leader, "/v1/complete", &body).status, 200);
     };
     let (name, large, small, recent, kept) = (random(), random(), random(), random(), random());
     let padding = || [(); 8].map(|()| random()).concat();

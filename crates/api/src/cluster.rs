@@ -8,7 +8,7 @@ use tenure_state_machine::ClusterVersion;
 use tenure_state_machine::placement::{Placement, Preference, Region};
 
 use crate::handshake::Build;
-use crate::health::Health;
+use crate::health::{Finding, Health};
 use crate::refusal::NodeAddress;
 
 /// A member is reported after this silence, in milliseconds. It is a few election timeouts.
@@ -42,6 +42,12 @@ pub struct Measurements {
     /// The leader's verdict. None without a leader, and under one of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
+    /// While there is no `health`: the findings that the node makes without a leader, such as a split.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
+    /// Problems of this node that do not make the cluster degraded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Finding>,
     /// The node's setting `max_result_size`: bytes by scope. None if it is not set, and from a node of
     /// an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -52,7 +58,7 @@ impl Measurements {
     /// From the fields of the same names.
     #[must_use]
     pub fn new(round_trips_ms: BTreeMap<u64, u32>, storage_full: Vec<u64>) -> Self {
-        Self { round_trips_ms, storage_full, health: None, max_result_size: None }
+        Self { round_trips_ms, storage_full, ..Self::default() }
     }
 }
 

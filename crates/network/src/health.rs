@@ -21,8 +21,9 @@
 //!
 //! [`Report`], [`Details`] and [`Verdict`] are THE WIRE FORMAT.
 
-mod explain;
+pub(crate) mod explain;
 pub(crate) mod judge;
+pub(crate) mod log_loss;
 mod prefer;
 pub(crate) mod probed;
 pub(crate) mod retention;

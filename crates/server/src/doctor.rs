@@ -107,6 +107,7 @@ async fn examine(args: config::Args) -> Vec<Finding> {
     };
     findings.extend(disk::examine(dir, min_free));
     if let Some(config) = &config {
+        findings.extend(disk::examine_place(dir));
         #[cfg(target_os = "linux")]
         findings.extend(permissions::examine(config, file.as_deref()));
         findings.extend(examine_node(config).await);

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::health::{Condition, Health};
+use tenure_api::health::{Condition, Finding, Health};
 use tenure_storage::{Disk, LogStore, StateStore, Storage};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::broken_links::BrokenLinks;
 use super::link::Link;
@@ -22,7 +22,7 @@ use crate::config::{Config, Policy};
 use crate::health::judge::{ROUNDS, SLOW_DISK};
 use crate::health::probed::ProbedLinks;
 use crate::health::space::Space;
-use crate::health::{Details, Report, Verdict};
+use crate::health::{Details, Report, Verdict, explain, log_loss};
 use crate::leader::formation::Formation;
 use crate::raft::envelope::PROBE_PROTOCOL;
 
@@ -328,6 +328,9 @@ impl Board {
                 || Err("this node knows no leader with a quorum".to_owned()),
                 |verdict| {
                     had_quorum = Instant::now();
+                    if self.log.last_loss().is_some_and(|loss| loss.obstacle.is_some()) {
+                        return Err("this node has not saved its lost log yet".to_owned());
+                    }
                     verdict.check_stop(self.id, &self.all_details(), self.election())
                 },
             );
@@ -339,15 +342,29 @@ impl Board {
         }
     }
 
+    /// Gives a leader that was just elected the time for its first verdict.
+    pub(crate) async fn wait_for_verdict(&self) {
+        let published = self.published.notified();
+        if self.verdict_within(self.fresh_for).is_none() {
+            drop(timeout(self.round * 2, published).await);
+        }
+    }
+
+    /// The findings that need no verdict.
+    pub(crate) fn causes(&self) -> Vec<Finding> {
+        explain::causes(self.splits.findings(), self.formation.refusal(&self.state))
+    }
+
+    /// The problems of this node that do not make the cluster degraded.
+    pub(crate) fn warnings(&self) -> Vec<Finding> {
+        Vec::from_iter(self.log.last_loss().and_then(|loss| log_loss::warning(self.id, loss)))
+    }
+
     /// None without a leader, and under one of an older build.
     pub(crate) fn health(&self) -> Option<Health> {
         let verdict = self.verdict_within(self.fresh_for)?;
         let mut health = verdict.explain(&self.probed_links());
-        verdict.add_causes(
-            &mut health,
-            self.splits.findings(),
-            self.formation.refusal(&self.state),
-        );
+        verdict.add_causes(&mut health, self.causes());
         health.findings.extend(self.broken_links.lock().findings(self.fresh_for));
         Some(health)
     }

@@ -12,6 +12,13 @@ const START_VOTERS: &str =
 /// Fewer voters survive no failure.
 const FAULT_TOLERANT: usize = 3;
 
+/// What a node finds without a leader: its `splits`, and why the cluster is `waiting`.
+pub(crate) fn causes(splits: Vec<Finding>, waiting: Option<Refusal>) -> Vec<Finding> {
+    let advice = if splits.is_empty() { START_VOTERS } else { "undo the split" };
+    let waiting = waiting.map(|why| Finding::new(None, why.to_string(), advice.to_owned()));
+    splits.into_iter().chain(waiting).collect()
+}
+
 impl Verdict {
     pub(crate) fn explain(&self, probed: &ProbedLinks) -> Health {
         let mut health = Health::default();
@@ -28,17 +35,9 @@ impl Verdict {
         health
     }
 
-    /// Adds what only this node knows: its `splits`, and why the cluster is `waiting`. These replace the
-    /// findings that they cause, whose advice would be wrong.
-    pub(crate) fn add_causes(
-        &self,
-        health: &mut Health,
-        splits: Vec<Finding>,
-        waiting: Option<Refusal>,
-    ) {
-        let advice = if splits.is_empty() { START_VOTERS } else { "undo the split" };
-        let mut causes = splits;
-        causes.extend(waiting.map(|why| Finding::new(None, why.to_string(), advice.to_owned())));
+    /// Adds the [`causes`] that only this node knows. They replace the findings that follow from them,
+    /// whose advice would be wrong.
+    pub(crate) fn add_causes(&self, health: &mut Health, causes: Vec<Finding>) {
         let too_few_voters = self.too_few_voters().filter(|_| !causes.is_empty());
         health.findings.retain(|finding| match finding.member {
             Some(id) => causes.iter().all(|cause| cause.member != Some(id)),
@@ -76,7 +75,7 @@ impl Assessment {
         let (reason, advice) = match self.condition {
             Condition::Damaged => (
                 format!("node {id} has found corrupt data on its disk"),
-                "replace the node: `tenure doctor` on its machine prints the steps",
+                "run `tenure doctor` on its machine, which prints the next steps",
             ),
             Condition::DiskFull => (
                 format!("the disk of node {id} is almost full"),

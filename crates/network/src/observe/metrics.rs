@@ -339,7 +339,7 @@ impl GaugeValues {
         let help = "Age of the oldest committed entry that a member lacks";
         r.register("member_lag_seconds", help, lags);
         let is_degraded = self.health.as_ref().is_some_and(|health| !health.findings.is_empty());
-        let help = "Whether a member is unhealthy, or there are too few voters";
+        let help = "Whether the health status has any finding, other than the hold after a restore";
         r.register("degraded", help, ConstGauge::new(u64::from(is_degraded)));
         let help = "Addresses at which a second cluster with the same ID responds";
         r.register("split_peers", help, ConstGauge::new(self.split_peers));

@@ -3,6 +3,7 @@
 mod expected;
 mod health;
 mod leaders_view;
+mod notes;
 mod region_majority;
 mod result_sizes;
 mod status;
@@ -69,7 +70,7 @@ enum Action {
     /// Exits with 0 if the cluster can process requests, even if it is degraded. Otherwise the exit
     /// code is that of no_leader, or of storage_full if the leader is out of disk space.
     Health {
-        /// Exit with 1 if the cluster is degraded: a member is unhealthy, or there are too few voters
+        /// Exit with 1 if the cluster is degraded, for example by an unhealthy member or missing voters
         #[arg(long)]
         strict: bool,
     },

@@ -69,7 +69,7 @@ enum Request {
     },
     /// List the credentials, without their secrets
     List,
-    /// Revoke a credential immediately
+    /// Revoke a credential; a node that is cut off can replay results to it for 12 more seconds
     Revoke {
         /// Credential ID: the part between the first and second underscores
         #[arg(value_parser = CredentialId::new)]

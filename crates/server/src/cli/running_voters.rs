@@ -42,7 +42,7 @@ enum Sign {
     NotReady,
     /// A late response other than 200, from a voter that has just woken or a proxy that has retried.
     LateNotReady,
-    /// The connection is accepted, and there is no response.
+    /// A connection is accepted, and there is no response.
     Silent,
     /// The attempt to connect times out.
     Unreachable,
@@ -85,11 +85,11 @@ pub(super) async fn find(
 }
 
 /// Probes a voter until its sign is final.
-async fn watch(MemberSaved { id, http, .. }: &MemberSaved) -> io::Result<Sign> {
+async fn watch(MemberSaved { id, http, rpc, .. }: &MemberSaved) -> io::Result<Sign> {
     let (began, mut wait) = (Instant::now(), Wait::default());
     loop {
         let is_first = wait.last_silence.is_none();
-        if let Some(sign) = wait.conclude(probe(host_port(http)).await, began.elapsed()) {
+        if let Some(sign) = wait.conclude(probe(host_port(http), rpc).await, began.elapsed()) {
             return Ok(sign);
         }
         if is_first {
@@ -128,12 +128,16 @@ impl Wait {
 }
 
 /// A data directory does not say whether the port has TLS, so both protocols are tried.
-async fn probe(address: &str) -> Sign {
+async fn probe(address: &str, rpc: &str) -> Sign {
     let plain = readiness(address, async |socket| Ok(socket));
     let encrypted = readiness(address, async |socket| UnverifiedTls::over(socket, address).await);
     let (plain, encrypted) = tokio::join!(plain, encrypted);
     match plain.min(encrypted) {
         Sign::Closed if demands_certificate(address).await => Sign::DemandsCertificate,
+        // Clients may have filled the accept queue of a paused process on one port only.
+        Sign::Unreachable if matches!(timeout(LIMIT, Tcp.dial(rpc)).await, Ok(Ok(_))) => {
+            Sign::Silent
+        }
         sign => sign,
     }
 }

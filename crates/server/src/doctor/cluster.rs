@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hyper::Method;
 use tenure_api::handshake::OTHER_CLUSTER;
-use tenure_api::{ClusterStatus, Measurements, NodeRole};
+use tenure_api::{ClusterStatus, Measurements, MemberRole, NodeRole};
 use tenure_storage::Survey;
 use tenure_transport::{Connection, DialError};
 
@@ -39,6 +39,8 @@ pub(super) struct Cluster {
     pub(super) has_leader: bool,
     /// The latest generation that a node is in. None if none has had a leader yet.
     pub(super) generation: Option<u64>,
+    /// The ids of the voters. None if neither a node nor the data directory names them.
+    pub(super) voters: Option<Vec<u64>>,
     peers: Vec<Peer>,
     /// The nodes of a second cluster. They are not among the peers, so that no advice leads there.
     splits: Vec<Finding>,
@@ -117,6 +119,7 @@ impl Cluster {
         Self {
             has_leader: ready.iter().any(Result::is_ok),
             generation: incarnations.map(|it| u64::from(it.generation)).max(),
+            voters: voters(status.as_ref(), stored),
             is_guessed: status.is_none() && stored.is_none(),
             ready: own.and(ready.into_iter().next()).map(|ready| ready.map(drop)),
             status,
@@ -125,6 +128,11 @@ impl Cluster {
             answering,
             client,
         }
+    }
+
+    /// Whether the cluster, the data directory or the settings name another member.
+    pub(super) fn has_peers(&self) -> bool {
+        !self.peers.is_empty()
     }
 
     /// The command `tenure WORDS`, with the nodes that answer.
@@ -206,12 +214,15 @@ impl Cluster {
         })
     }
 
-    /// The findings of the leader, which every member repeats.
+    /// The findings of the leader, which every member repeats, and the warnings of each member.
     async fn health(&self) -> Vec<Finding> {
         let asked = self.answering.iter().map(|http| text_of(&self.client, http, "/v1/cluster"));
-        let mut statuses = join_all(asked).await.into_iter().flatten();
-        let health = statuses.find_map(|it| serde_json::from_str::<Measurements>(&it).ok()?.health);
-        let findings = health.unwrap_or_default().findings.into_iter();
+        let statuses = join_all(asked).await.into_iter().flatten();
+        let measured = statuses.filter_map(|it| serde_json::from_str::<Measurements>(&it).ok());
+        let (health, warnings): (Vec<_>, Vec<_>) =
+            measured.map(|it| (it.health, it.warnings)).unzip();
+        let health = health.into_iter().flatten().next().unwrap_or_default();
+        let findings = health.findings.into_iter().chain(warnings.concat());
         let findings =
             findings.filter(|it| self.splits.iter().all(|split| split.found != it.reason));
         findings.map(|found| Finding::warning(HEALTH, found.reason, found.advice)).collect()
@@ -295,6 +306,16 @@ fn listed(config: &Config, stored: Option<&Survey>) -> Vec<(Option<u64>, String)
         }
         (None, JoinSetting::None) => Vec::new(),
     }
+}
+
+fn voters(status: Option<&ClusterStatus>, stored: Option<&Survey>) -> Option<Vec<u64>> {
+    Some(match status {
+        Some(status) => {
+            let voters = status.members.iter().filter(|it| it.role != MemberRole::Learner);
+            voters.map(|it| it.id).collect()
+        }
+        None => stored?.members.iter().filter(|it| it.votes).map(|it| it.id).collect(),
+    })
 }
 
 fn http_of(own: Option<&Connection>, peers: &[Peer]) -> Vec<String> {

@@ -55,10 +55,19 @@ pub(super) fn examine(
 
 /// How a member without its data comes back.
 fn replace(config: &Config, id: u64, cluster: &Cluster) -> String {
-    if !cluster.has_leader {
-        return "start the other voters, because a replacement needs a majority. If their disks \
-            are also lost, see `tenure recover --help` and `tenure restore --help`"
-            .to_owned();
+    const RESTORE: &str = "restore a backup: see `tenure restore --help`";
+    const START: &str = "start the other voters, because a replacement needs a majority. If their \
+        disks are also lost, see `tenure recover --help` and `tenure restore --help`";
+    match &cluster.voters {
+        Some(voters) if *voters == [id] => {
+            return format!("{RESTORE}. This node is the only voter");
+        }
+        _ if cluster.has_leader => {}
+        // Others may have joined a founder.
+        None if !cluster.has_peers() => {
+            return format!("if this node is the only voter, {RESTORE}. Otherwise {START}");
+        }
+        _ => return START.to_owned(),
     }
     let replace = cluster.command(config, &format!("cluster replace {id}"));
     format!("as an operator, run `{replace}`, and start the node with its current settings")

@@ -67,6 +67,17 @@ pub(super) fn examine(dir: &Path, min_free: u64) -> Vec<Finding> {
     findings
 }
 
+/// A warning if a data directory is where the system deletes or rotates files.
+pub(super) fn examine_place(dir: &Path) -> Option<Finding> {
+    let real = existing(dir);
+    let is_under = |top: &&str| fs::canonicalize(top).is_ok_and(|top| real.starts_with(top));
+    let top = ["/tmp", "/var/tmp", "/var/log"].into_iter().find(is_under)?;
+    let found = format!("{} is under {top}, where files are deleted or rotated", dir.display());
+    let advice = "use a --data-dir such as /var/lib/tenure; if the node has data, stop it and move \
+        the data there";
+    Some(Finding::warning(DISK, found, advice))
+}
+
 /// The directory, or the nearest one above it that exists.
 fn existing(dir: &Path) -> PathBuf {
     let absolute = std::path::absolute(dir).unwrap_or_default();

@@ -80,8 +80,8 @@ async fn open(
 /// Only `doctor` asks the other voters, so it knows whether a replacement can work.
 fn next_step(kind: ErrorKind) -> &'static str {
     if kind == ErrorKind::InvalidData {
-        "keep the directory, and replace the node. `tenure doctor` with this node's settings prints \
-         the steps"
+        "keep the directory, and replace the node, or restore a backup if it is the only voter. \
+         `tenure doctor` with this node's settings prints the steps"
     } else {
         "run `tenure doctor` with this node's settings"
     }

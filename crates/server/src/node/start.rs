@@ -47,11 +47,7 @@ async fn start_as(
     process: &Arc<ThisProcess>,
 ) -> anyhow::Result<Node> {
     let descriptors = raise_descriptors();
-    let listen = |address: String| async move {
-        TcpListener::bind(&address).await.with_context(|| format!("cannot listen on {address}"))
-    };
-    let rpc = listen(config.bind_rpc.clone()).await?;
-    let http = listen(config.bind_http.clone()).await?;
+    let (rpc, http) = (listen(&config.bind_rpc).await?, listen(&config.bind_http).await?);
     let is_local = http.local_addr().is_ok_and(|address| address.ip().is_loopback());
     let open_metrics = config.metrics_open || is_local;
     let is_reached = !is_local || !rpc.local_addr().is_ok_and(|address| address.ip().is_loopback());
@@ -94,6 +90,15 @@ async fn start_as(
     // started after this one.
     notify(READY);
     Ok(Node::start_with(setup, config.policy.clone()).await?)
+}
+
+async fn listen(address: &str) -> anyhow::Result<TcpListener> {
+    let context = || format!("cannot listen on {address}");
+    let listener = TcpListener::bind(address).await.with_context(context)?;
+    // A paused node whose backlog is full looks like a machine that is off. A second call only changes
+    // the backlog, here from tokio's 128 to the system's maximum.
+    rustix::net::listen(&listener, i32::MAX).with_context(context)?;
+    Ok(listener)
 }
 
 fn network(config: &Config, descriptors: usize) -> tenure_network::Config {

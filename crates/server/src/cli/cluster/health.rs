@@ -9,7 +9,8 @@ use hyper::Method;
 use serde_json::json;
 use tenure_api::{ClusterReport, Code};
 
-use super::{leaders_view, region_majority, result_sizes, status};
+use super::notes::Notes;
+use super::{leaders_view, region_majority, status};
 use crate::cli::nodes::{self, Nodes};
 use crate::common::http::{Answer, Client};
 use crate::common::output::{self, Format};
@@ -26,17 +27,18 @@ pub(super) async fn run(nodes: &Nodes, format: Format, strict: bool) -> anyhow::
         nodes.find(CONFIRMED, LIMIT, |answer| has_majority(answer).then(|| answer.clone()));
     match confirmed.await.and_then(|found| Ok((found, nodes.client()?))) {
         Ok((Some((answer, address)), client)) => {
-            let note = result_sizes::note(&answer, &client, &address).await;
+            let notes = Notes::gather(&answer, &client, &address).await;
             let answer = leaders_view::add(answer, &client, &address, LIMIT).await;
-            return print(format, &answer, true, strict, note);
+            return print(format, &answer, true, strict, notes);
         }
         Ok((None, _)) => {}
         Err(code) => return Ok(code),
     }
     let is_confirmed = Cell::new(false);
-    let note = Cell::new(None);
+    let notes = Cell::new(Notes::default());
     let ask = async |client: &Client, address: &str, limit: Duration| {
         let answer = client.request(address, Method::GET, "/v1/cluster", None, limit).await?;
+        notes.set(Notes::gather(&answer, client, address).await);
         // A load balancer may have picked a node that is cut off before, and a better one now.
         let same = client.for_member(answer.node);
         if has_majority(&answer)
@@ -45,14 +47,13 @@ pub(super) async fn run(nodes: &Nodes, format: Format, strict: bool) -> anyhow::
             && has_majority(&again)
         {
             is_confirmed.set(true);
-            note.set(result_sizes::note(&again, client, address).await);
             return Ok(leaders_view::add(again, client, address, LIMIT).await);
         }
         Ok(answer)
     };
     match nodes.ask(false, ask).await {
         Ok(answer) if answer.status >= 400 => nodes::print(format, &answer),
-        Ok(answer) => print(format, &answer, is_confirmed.get(), strict, note.take()),
+        Ok(answer) => print(format, &answer, is_confirmed.get(), strict, notes.take()),
         Err(code) => Ok(code),
     }
 }
@@ -74,7 +75,7 @@ fn print(
     answer: &Answer,
     is_confirmed: bool,
     strict: bool,
-    note: Option<String>,
+    Notes { warnings: own_warnings, result_sizes: note }: Notes,
 ) -> anyhow::Result<ExitCode> {
     let (status, measured) =
         (read(answer).context(NO_STATUS)?.status, status::measurements(answer));
@@ -83,6 +84,7 @@ fn print(
     // The cluster works as it was set up, so this does not make it degraded. In a degraded cluster,
     // the commands could remove a healthy voter and keep a dead one.
     let placement = region_majority::warning(&status.members).filter(|_| !is_degraded);
+    let minor = own_warnings.into_iter().chain(placement);
     let leader = status.leader.as_ref().map(|leader| leader.id).filter(|_| is_confirmed);
     let (answering, all) = status::voters(&status);
     let (verdict, fault) = match leader {
@@ -107,7 +109,7 @@ fn print(
             "degraded": is_degraded,
             "warnings": warnings,
         });
-        let notes = Vec::from_iter(note.into_iter().chain(placement));
+        let notes = Vec::from_iter(note.into_iter().chain(minor));
         if let Some(health) = health.as_object_mut().filter(|_| !notes.is_empty()) {
             health.insert("notes".to_owned(), json!(notes));
         }
@@ -119,7 +121,7 @@ fn print(
             None => "healthy",
         };
         output::line(format!("{health}: {verdict}"))?;
-        warnings.into_iter().chain(placement).map(warning).try_for_each(output::line)?;
+        warnings.into_iter().chain(minor).map(warning).try_for_each(output::line)?;
         note.iter().try_for_each(|note| output::line(format!("note: {}", harmless(note))))?;
     }
     let serving = if strict && is_degraded { ExitCode::FAILURE } else { ExitCode::SUCCESS };

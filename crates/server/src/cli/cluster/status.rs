@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tenure_api::handshake::Build;
+use tenure_api::health::Finding;
 use tenure_api::{ClusterReport, ClusterStatus, Measurements, MemberRole, PlacedMember, SILENT_MS};
 use tenure_state_machine::placement::Region;
 
@@ -80,8 +81,8 @@ pub(super) fn table(
             judged.find(|it| it.id == member.id).map_or("-", |it| it.condition.name()).to_owned(),
         ]);
     }
-    let warnings: String =
-        warnings(status, measured).into_iter().map(|line| format!("\n{}", warning(line))).collect();
+    let all = warnings(status, measured).into_iter().chain(measured.warnings.iter().map(describe));
+    let warnings: String = all.map(|line| format!("\n{}", warning(line))).collect();
     let expected = expected.into_iter().flat_map(Expected::lines);
     let regions: String =
         regions(report).into_iter().chain(expected).map(|line| format!("\n{line}")).collect();
@@ -136,14 +137,15 @@ pub(super) fn warnings(
     status: &ClusterStatus<PlacedMember>,
     measured: &Measurements,
 ) -> Vec<String> {
-    let findings = measured.health.iter().flat_map(|health| &health.findings);
+    let findings =
+        measured.health.iter().flat_map(|health| &health.findings).chain(&measured.findings);
     let is_named = |id| findings.clone().any(|finding| finding.member == Some(id));
     let silent = status.members.iter().filter(|member| is_silent(member) && !is_named(member.id));
     let silent = silent.map(|member| {
         let time = seconds(member.silent_ms.unwrap_or_default());
         format!("node {} has been silent for {time}", member.id)
     });
-    let found = findings.clone().map(|finding| format!("{}; {}", finding.reason, finding.advice));
+    let found = findings.clone().map(describe);
     let (mut warnings, (answering, all)) = (Vec::from_iter(found.chain(silent)), voters(status));
     if answering <= all / 2 && all > 0 {
         warnings.push(
@@ -160,6 +162,10 @@ pub(super) fn warnings(
         format!("the disk of node {id} is almost full: as the leader it refuses acquires")
     }));
     warnings
+}
+
+pub(super) fn describe(finding: &Finding) -> String {
+    format!("{}; {}", finding.reason, finding.advice)
 }
 
 pub(super) fn measurements(status: &Answer) -> Measurements {

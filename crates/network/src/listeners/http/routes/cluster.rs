@@ -42,6 +42,7 @@ pub(super) async fn status(
         if !pairs.is_empty() && query::consistency(borrowed(&pairs))? == Consistency::Linearizable {
             // The smallest request that needs a read index.
             app.router.ask(Ask::Grants, CONFIRM, origin).await?;
+            app.board.wait_for_verdict().await;
         }
         let mut status = app.members.status();
         // In Raft a follower hears only its leader. But it asks all members for their reports.
@@ -56,9 +57,11 @@ pub(super) async fn status(
         let mut measured =
             Measurements::new(round_trips, Vec::from_iter(is_full.then_some(status.id)));
         measured.health = app.board.health();
-        if let Some(health) = &mut measured.health {
-            health.findings.extend(hold(&app));
+        match &mut measured.health {
+            Some(health) => health.findings.extend(hold(&app)),
+            None => measured.findings.extend(app.board.causes().into_iter().chain(hold(&app))),
         }
+        measured.warnings = app.board.warnings();
         measured.max_result_size =
             Some(app.router.result_limits.by_scope()).filter(|sizes| !sizes.is_empty());
         let report = ClusterReport::new(status, &app.state.placement(), app.config.insecure);
