@@ -86,7 +86,7 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("the matrix could not be made: {error}");
+            eprintln!("the matrix could not be run: {error}");
             ExitCode::from(3)
         }
     }
@@ -161,7 +161,7 @@ fn rows(arguments: &Arguments) -> io::Result<Vec<Row>> {
     let rows: Vec<Row> = rings.collect();
     let none = arguments.bugs.as_ref().is_some_and(|bugs| bugs.iter().all(String::is_empty));
     if rows.is_empty() && !none {
-        return Err(io::Error::other("no such bug, or it has no such ring"));
+        return Err(io::Error::other("there is no such bug, or it has no test in that ring"));
     }
     Ok(rows)
 }

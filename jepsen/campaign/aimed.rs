@@ -57,5 +57,5 @@ pub(crate) fn skew(fleet: &mut Fleet) -> io::Result<Installation> {
 }
 
 fn no_leader() -> io::Result<Installation> {
-    Ok(Installation::Incomplete("no node leads".to_owned()))
+    Ok(Installation::Incomplete("there is no leader".to_owned()))
 }

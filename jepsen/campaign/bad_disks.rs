@@ -70,9 +70,9 @@ impl Fault {
         let line = self.line(rng);
         let met = set_fault(fleet, &chosen, &line, !goes_on)?;
         if met.is_empty() {
-            return Ok(Installation::Incomplete(format!("{line}: no call has met it")));
+            return Ok(Installation::Incomplete(format!("{line}: no system call was affected")));
         }
-        let what = format!("{target}: {line}, met by {:?}", ids_of(&met));
+        let what = format!("{target}: {line}, affected {:?}", ids_of(&met));
         let fault = match self {
             Self::SyncError | Self::WriteError => ActiveDiskFault::Broken(met),
             Self::TornWrite => ActiveDiskFault::Torn(ids_of(&met)),
@@ -156,7 +156,7 @@ impl ActiveDiskFault {
 /// Checks that a node has ended after an error of its disk, and has given the reason.
 fn check_ends(fleet: &mut Fleet, id: u64, log_length: usize) -> io::Result<()> {
     let Some(status) = fleet.ends_within(id, ENDS_WITHIN)? else {
-        fleet.wrong.push(format!("node {id} goes on though its disk has failed"));
+        fleet.wrong.push(format!("node {id} keeps running although its disk has failed"));
         return Ok(());
     };
     check_exit(fleet, id, log_length, status);
@@ -169,7 +169,9 @@ fn check_exit(fleet: &mut Fleet, id: u64, log_length: usize, status: std::proces
     let lines = text.lines().filter(|line| line.starts_with("tenure: ")).count();
     if status.code() != Some(1) || lines != 1 {
         let last = text.lines().last().unwrap_or_default();
-        fleet.wrong.push(format!("node {id} ended with {status}, {lines} lines say why: {last}"));
+        fleet.wrong.push(format!(
+            "node {id} exited with {status}, and logged the reason in {lines} lines: {last}"
+        ));
     }
 }
 
@@ -199,7 +201,7 @@ pub(crate) fn damage(fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installa
     let (_, victims) = victims(fleet, rng, false);
     let victim = *victims.first().ok_or_else(no_node)?;
     if ids(fleet, true).len() < fleet.members.len() {
-        return incomplete("a node is down already");
+        return incomplete("a node is already down");
     }
     fleet.kill(victim)?;
     let last = fleet.status().iter().filter_map(|one| one["last_index"].as_u64()).max();
@@ -211,7 +213,7 @@ pub(crate) fn damage(fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installa
     });
     if go_on.is_none() {
         fleet.launch(victim)?;
-        return incomplete("the others do not go on without the node");
+        return incomplete("the other nodes do not commit without this node");
     }
     let file = choose_file(&fleet.data_dir(victim)?, rng)?;
     let how = damage_file(&file, rng)?;
@@ -320,13 +322,15 @@ fn check_damaged(fleet: &mut Fleet, id: u64, log_length: usize) -> io::Result<()
         Some((mine["hash"] != other["hash"]).then(|| format!("{mine} and {other}")))
     });
     if let Some(Some(differ)) = differ {
-        fleet.wrong.push(format!("damaged node {id} has another state than the others: {differ}"));
+        fleet
+            .wrong
+            .push(format!("damaged node {id} has a different state from the others: {differ}"));
     }
     match ended {
         Some(status) => check_exit(fleet, id, log_length, status?),
         // A node that runs must have a state, unless another fault has restarted it after it gave up.
         None if mine.is_empty() && !fleet.data_dir(id)?.join("DAMAGED").exists() => {
-            fleet.wrong.push(format!("damaged node {id} neither ends nor has a state"));
+            fleet.wrong.push(format!("damaged node {id} neither exits nor reports its state"));
         }
         None => {}
     }

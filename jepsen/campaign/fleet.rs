@@ -188,7 +188,7 @@ impl Fleet {
                 .filter(|answer| answer.status == 200)
         };
         if self.has_regions && until(READY_WITHIN, prefer).is_none() {
-            return Err(io::Error::other("the cluster takes no preference for regions"));
+            return Err(io::Error::other("the cluster did not accept the preferred regions"));
         }
         Ok(())
     }
@@ -286,7 +286,7 @@ impl Fleet {
 
     pub(crate) fn member(&mut self, id: u64) -> io::Result<&mut Member> {
         let found = self.members.iter_mut().find(|member| member.id == id);
-        found.ok_or_else(|| io::Error::other(format!("node {id} is no member")))
+        found.ok_or_else(|| io::Error::other(format!("node {id} is not a member")))
     }
 
     pub(crate) fn process_id(&self, id: u64) -> Option<u32> {
@@ -394,7 +394,7 @@ impl Fleet {
 
     pub(crate) fn data_dir(&self, id: u64) -> io::Result<PathBuf> {
         let found = self.members.iter().find(|member| member.id == id);
-        let member = found.ok_or_else(|| io::Error::other(format!("node {id} is no member")))?;
+        let member = found.ok_or_else(|| io::Error::other(format!("node {id} is not a member")))?;
         Ok(member.data_dir.clone())
     }
 
@@ -472,7 +472,7 @@ impl Fleet {
                 (member.process, member.exit) = (None, Some(status));
                 // A removed node ends with 0. A change that has removed it may have seemed to fail.
                 if !member.may_end && !status.success() {
-                    found.push(format!("node {} has ended by itself: {status}", member.id));
+                    found.push(format!("node {} exited unexpectedly: {status}", member.id));
                     again.push(member.id);
                 }
             }

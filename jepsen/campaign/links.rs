@@ -46,11 +46,11 @@ impl Links {
     pub(crate) fn build(hosts: usize, by_switch: bool, seed: u64) -> io::Result<Self> {
         tool("mount -t tmpfs tmpfs /run")?;
         tool("ip link set lo up")?;
-        let mut no_switch = "the run was not asked for it".to_owned();
+        let mut no_switch = "this run does not need a switch".to_owned();
         if by_switch {
             match tenure_ioctl::tap("probe") {
                 Ok(_) => return Switch::build(hosts, seed).map(Self::Switch),
-                Err(error) => no_switch = format!("no TAP can be had here: {error}"),
+                Err(error) => no_switch = format!("cannot create a TAP device: {error}"),
             }
         }
         build_bridge(hosts)?;

@@ -123,7 +123,7 @@ fn main() -> ExitCode {
     match done {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("the harness failed, nothing is known: {error}");
+            eprintln!("the harness failed, so there is no verdict: {error}");
             ExitCode::from(Verdict::Unknown.exit_code())
         }
     }
@@ -187,7 +187,10 @@ fn run(arguments: &Arguments, isolation: Isolation) -> io::Result<ExitCode> {
     );
     let mut fleet = Fleet::start(isolation, &store, usize::from(arguments.nodes), needs)?;
     if !fleet.becomes_ready() {
-        return Err(io::Error::other(format!("no cluster in time, see {}", store.display())));
+        return Err(io::Error::other(format!(
+            "the cluster was not ready in time: see {}",
+            store.display()
+        )));
     }
     fleet.prefer_regions()?;
 
@@ -210,7 +213,7 @@ fn run(arguments: &Arguments, isolation: Isolation) -> io::Result<ExitCode> {
         until(READY_WITHIN, || (load.acknowledged() >= from + ANSWERS_AFTER_FAULTS).then_some(()));
     let goes_on = goes_on.is_some() && fleet.becomes_ready();
     if !goes_on {
-        report.found("the cluster does not go on after its faults have healed");
+        report.found("the cluster did not recover after its faults were healed");
     }
     // The last reads need a cluster that works.
     let left = load.finish(goes_on);
@@ -220,9 +223,9 @@ fn run(arguments: &Arguments, isolation: Isolation) -> io::Result<ExitCode> {
     }
     match fleet.differing_states() {
         Some(differ) if differ.is_empty() => {}
-        Some(differ) => report.found(&format!("states differ at one index: {differ:?}")),
+        Some(differ) => report.found(&format!("states differ at the same index: {differ:?}")),
         None if !goes_on => {}
-        None => report.troubles.push("the nodes are never at one index".to_owned()),
+        None => report.troubles.push("the nodes never reached the same index".to_owned()),
     }
     fleet.defects(needs.disks).iter().for_each(|text| report.found(text));
     faults.ended.extend(fleet.restart_ended()?);
@@ -248,7 +251,7 @@ fn run(arguments: &Arguments, isolation: Isolation) -> io::Result<ExitCode> {
         let Some(met) = met.filter(|_| faults.entries.iter().any(is_there)) else { continue };
         seen.count("packets disturbed", met);
         if met == 0 {
-            report.troubles.push(format!("{name}: no packet has met it"));
+            report.troubles.push(format!("{name}: no packet was affected"));
         }
     }
     report.seen = seen;

@@ -39,7 +39,7 @@ fn roles(http: &str) -> Option<Vec<(u64, String)>> {
 }
 
 fn leader_http(fleet: &mut Fleet) -> Result<String, ChangeError> {
-    let leader = fleet.leader().ok_or(ChangeError::Incomplete("no node leads"))?;
+    let leader = fleet.leader().ok_or(ChangeError::Incomplete("there is no leader"))?;
     let host = fleet.member(leader)?.host;
     Ok(fleet.http(host))
 }
@@ -52,14 +52,14 @@ fn add_voter(fleet: &mut Fleet, http: &str, learner: Option<u64>) -> Result<u64,
     };
     let is_listed = || roles(http)?.iter().any(|(id, _)| *id == new).then_some(());
     until(CHANGE_WITHIN, is_listed)
-        .ok_or(ChangeError::Incomplete("the new node is no learner in time"))?;
+        .ok_or(ChangeError::Incomplete("the new node did not become a learner in time"))?;
     fleet.update_endpoints();
     let path = format!("/v1/cluster/members/{new}/promote");
     let promoted = until(CHANGE_WITHIN, || {
         let _ = http::ask(http, "POST", &path, b"{}");
         roles(http)?.iter().any(|(id, role)| *id == new && role != "learner").then_some(())
     });
-    promoted.ok_or(ChangeError::Incomplete("the new node is no voter in time"))?;
+    promoted.ok_or(ChangeError::Incomplete("the new node did not become a voter in time"))?;
     Ok(new)
 }
 
@@ -122,11 +122,13 @@ pub(crate) fn churn(fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installat
 pub(crate) fn replace(fleet: &mut Fleet, victim: u64) -> io::Result<u64> {
     let replaced = remove_member(fleet, victim).and_then(|()| {
         let leader = until(CHANGE_WITHIN, || leader_http(fleet).ok());
-        let http = leader.ok_or(ChangeError::Incomplete("no node leads"))?;
+        let http = leader.ok_or(ChangeError::Incomplete("there is no leader"))?;
         add_voter(fleet, &http, None)
     });
     replaced.map_err(|error| match error {
         ChangeError::Machine(error) => error,
-        ChangeError::Incomplete(why) => io::Error::other(format!("node {victim} stays: {why}")),
+        ChangeError::Incomplete(why) => {
+            io::Error::other(format!("node {victim} was not removed: {why}"))
+        }
     })
 }

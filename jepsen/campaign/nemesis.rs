@@ -185,7 +185,7 @@ impl Nemesis {
         let skipped = |why: &str| Ok(Installation::Skipped(why.to_owned()));
         match self {
             Self::PowerCut | Self::DiskFull | Self::LyingDisk if !fleet.has_disks() => {
-                skipped("there are no disks to hurt at this isolation level")
+                skipped("this isolation level does not support disk faults")
             }
             Self::Partition => partition(fleet, rng),
             Self::Lossy => disturb(fleet, rng, Disturbance::Lossy, 0.2),
@@ -241,7 +241,7 @@ impl Nemesis {
                         .is_ok_and(|answer| answer.status == 200)
                 });
                 match taken.count() {
-                    0 => Ok(Installation::Incomplete("no node took one".to_owned())),
+                    0 => Ok(Installation::Incomplete("no node took a snapshot".to_owned())),
                     nodes => {
                         Ok(Installation::Installed(format!("of {nodes} nodes"), Heal::Nothing))
                     }

@@ -102,7 +102,7 @@ pub(crate) fn latency(events: &[Event], faults: &[Entry]) -> String {
 pub(crate) fn rate(events: &[Event], faults: &[Entry]) -> String {
     const STEP: u64 = 500_000_000;
     let end = end_of(events);
-    let (mut svg, x) = frame("sends a second, by what came of them", end, faults);
+    let (mut svg, x) = frame("requests per second, by outcome", end, faults);
     let steps = usize::try_from(end / STEP + 1).unwrap_or(1);
     let count = |is: fn(&Outcome) -> bool| {
         let mut counts = vec![0u32; steps];

@@ -100,7 +100,7 @@ pub(crate) fn run(
 fn look(fleet: &mut Fleet, log: &mut Log) {
     match fleet.restart_ended() {
         Ok(ended) => log.ended.extend(ended),
-        Err(error) => log.troubles.push(format!("a node cannot be started again: {error}")),
+        Err(error) => log.troubles.push(format!("cannot restart a node: {error}")),
     }
 }
 

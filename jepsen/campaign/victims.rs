@@ -37,5 +37,5 @@ pub(crate) fn still_members(fleet: &Fleet, ids: &[u64]) -> Vec<u64> {
 }
 
 pub(crate) fn no_node() -> io::Error {
-    io::Error::other("there is no node to do it to")
+    io::Error::other("no node is available for this fault")
 }

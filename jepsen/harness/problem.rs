@@ -42,7 +42,7 @@ pub fn assert_problem(answer: &Answer, status: u16, code: &str, more: &[&str]) -
 pub fn assert_members(object: &Value, members: &[&str]) {
     let mut found: Vec<&str> = object
         .as_object()
-        .unwrap_or_else(|| panic!("no object: {object}"))
+        .unwrap_or_else(|| panic!("not a JSON object: {object}"))
         .keys()
         .map(String::as_str)
         .collect();

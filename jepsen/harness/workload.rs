@@ -220,7 +220,9 @@ impl Load {
                 reader.pause();
             }
             if !was_read {
-                result.violations.push(format!("a quiet cluster does not answer a read of {key}"));
+                result
+                    .violations
+                    .push(format!("the idle cluster does not respond to a read of {key}"));
             }
             let op = reader.acquire(format!("last of {key}"), 10..100, 100..200);
             reader.send(&key, op);
@@ -245,7 +247,7 @@ impl Load {
         let delivers = self.shared.generator.is_none();
         let has = self.shared.sink.accepted().contains_key(key);
         (delivers && body["state"] == "complete" && !has)
-            .then(|| format!("{key} is complete, and has no effect"))
+            .then(|| format!("{key} is complete, but has no effect"))
     }
 }
 

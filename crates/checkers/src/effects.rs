@@ -85,7 +85,7 @@ impl fmt::Display for Duplicate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SameToken(token) => {
-                write!(f, "token {token} was used again: the action runs on a replay or a retry")
+                write!(f, "token {token} was used again: the action ran on a replay or a retry")
             }
             Self::AfterCompletion(token) => {
                 write!(f, "the result of token {token} was erased, or its ttl is too short")

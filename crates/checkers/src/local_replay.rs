@@ -38,18 +38,14 @@ pub fn check(events: &[Event]) -> Judgement {
         let body = event.outcome.body()?;
         let (Some(token), Some(expires_ms)) = (body["token"].as_u64(), body["expires_ms"].as_u64())
         else {
-            return wrong(Kind::WrongAnswer, "it is no result", vec![event.clone()]);
+            return wrong(Kind::WrongAnswer, "the local replay has no result", vec![event.clone()]);
         };
         let made = completes.get(&(event.key.as_str(), token)).into_iter().flatten();
         let shown = payload_text(body);
         let mut made =
             made.filter(|one| one.started <= event.ended && one.op.mark() == shown.as_deref());
         if made.next().is_none() {
-            return wrong(
-                Kind::WrongAnswer,
-                "no request has made this result",
-                vec![event.clone()],
-            );
+            return wrong(Kind::WrongAnswer, "no request stored this result", vec![event.clone()]);
         }
         // The latest cluster time that was known before the request started.
         let before = clocks.partition_point(|(ended, ..)| *ended < event.started);
@@ -74,7 +70,7 @@ pub fn forwarded(events: &[Event], keys: &BTreeSet<&str>) -> Vec<Event> {
         let token = event.outcome.body()?["token"].as_u64()?;
         let made = completes.get(&(event.key.as_str(), token))?;
         let is_late = made.iter().any(|one| !one.outcome.is_unknown() && one.ended < event.started);
-        let outcome = Outcome::Unknown("it was forwarded, and answered by its node".to_owned());
+        let outcome = Outcome::Unknown("it was forwarded, but its node responded first".to_owned());
         (!is_late).then(|| Event { outcome, ..event.clone() })
     });
     early.collect()

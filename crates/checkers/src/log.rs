@@ -78,7 +78,11 @@ pub fn answers_have_at(events: &[Event]) -> Violations {
     let count = answered(events).len();
     let is_answered = |event: &&Event| matches!(event.outcome, Outcome::Answered(_));
     let all = events.iter().filter(is_answered).count();
-    if count == all { Vec::new() } else { vec![format!("{} answers without at", all - count)] }
+    if count == all {
+        Vec::new()
+    } else {
+        vec![format!("{} responses lack the field `at`", all - count)]
+    }
 }
 
 /// Each log index has one term and one cluster time, and neither ever goes back. Each slot of an
@@ -91,13 +95,13 @@ pub fn log_is_consistent(events: &[Event]) -> Violations {
     for pair in answers.windows(2) {
         let (a, b) = (&pair[0], &pair[1]);
         if a.term > b.term || a.now_ms > b.now_ms {
-            found.push(format!("time or term goes back: {:?} then {:?}", a.event, b.event));
+            found.push(format!("the time or the term went back: {:?} then {:?}", a.event, b.event));
         }
         if a.position.index == b.position.index && (a.term, a.now_ms) != (b.term, b.now_ms) {
-            found.push(format!("two entries with one index: {:?}, {:?}", a.event, b.event));
+            found.push(format!("two entries have the same index: {:?}, {:?}", a.event, b.event));
         }
         if a.position == b.position && !a.position.is_read() {
-            found.push(format!("two answers from one slot: {:?}, {:?}", a.event, b.event));
+            found.push(format!("two responses have the same slot: {:?}, {:?}", a.event, b.event));
         }
     }
     found
@@ -128,7 +132,7 @@ pub fn log_order_agrees_with_real_time(events: &[Event]) -> Violations {
             b.position > a.position
         };
         if !follows {
-            found.push(format!("stale: {:?} was answered, then {:?}", a.event, b.event));
+            found.push(format!("stale response: {:?} had ended before {:?}", a.event, b.event));
         }
     }
     found
@@ -151,7 +155,7 @@ pub fn tokens_grow(events: &[Event]) -> Violations {
         let owner = (&a.event.key, attempt);
         let first = *owners.entry(a.body["token"].as_u64()).or_insert(owner);
         if first != owner {
-            found.push(format!("one token for {first:?} and {owner:?}"));
+            found.push(format!("{first:?} and {owner:?} got the same token"));
         }
     }
     found
@@ -181,7 +185,7 @@ pub fn refused_requests_have_no_effect(events: &[Event]) -> Violations {
     shown.sort();
     shown.dedup();
     let wrong = shown.into_iter().filter(|mark| refused.contains(mark));
-    wrong.map(|mark| format!("{mark} was refused, and took effect")).collect()
+    wrong.map(|mark| format!("{mark} was refused, but took effect")).collect()
 }
 
 #[cfg(test)]

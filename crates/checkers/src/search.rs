@@ -241,7 +241,7 @@ fn counterexample(key: &str, events: &[&Event]) -> Violation {
         Some(wrong) => {
             let states: Vec<_> = states.iter().flatten().map(Model::record_state).collect();
             let kind = kind::classify(events, wrong, &states);
-            (kind, format!("no order gives {wrong:?}"))
+            (kind, format!("no order of the requests explains {wrong:?}"))
         }
         None => (Kind::WrongAnswer, "no order".to_owned()),
     };

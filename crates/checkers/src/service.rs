@@ -130,7 +130,7 @@ impl Observations {
             self.lost_leases.iter().map(|why| format!("leases kept: a lease was lost: {why}")),
         );
         if named.is_none() {
-            wrong.push(format!("detected: node {member} is never named"));
+            wrong.push(format!("detected: health never reported node {member}"));
         }
         if self.recovery().is_none() {
             wrong.push(format!("recovered: node {member} is not reported healthy after the fault"));
@@ -141,12 +141,14 @@ impl Observations {
                     .push(format!("fast: the p99 is {p99:?}, and {dead_p99:?} with a dead member"));
             }
             if let Some((after, _)) = named.filter(|(after, _)| *after > deadlines.named) {
-                wrong.push(format!("precise: node {member} is named only after {after:.1?}"));
+                wrong
+                    .push(format!("precise: health reported node {member} only after {after:.1?}"));
             }
             let other = self.statuses(judged).flat_map(Status::named).find(|(id, _)| id != member);
-            wrong.extend(
-                other.map(|(id, it)| format!("precise: node {id} is called {}", it.name())),
-            );
+            wrong
+                .extend(other.map(|(id, it)| {
+                    format!("precise: health reported node {id} as {}", it.name())
+                }));
         }
         let ms = |time: Option<Duration>| time.map(|time| time.as_millis());
         let figures = json!({

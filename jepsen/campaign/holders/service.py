@@ -120,7 +120,7 @@ def await_recovery(holders: list[Holder]) -> None:
             missing.discard(began.holder)
         if not missing:
             return
-    wrong(f"no lease for {', '.join(sorted(missing))} within {RECOVERY} s of the healing")
+    wrong(f"no lease for {', '.join(sorted(missing))} within {RECOVERY} s after the faults ended")
 
 
 def close(client: tenure.Client, key: str) -> None:
@@ -135,7 +135,7 @@ def close(client: tenure.Client, key: str) -> None:
                 print(json.dumps({"scope": SCOPE, "key": key, "token": lease.token}), file=effects)
             lease.complete()
             return
-    wrong(f"the record {key} is still held after the healing")
+    wrong(f"the record {key} is still held after the faults ended")
 
 
 def end_all(keepers: list[threading.Thread]) -> None:

@@ -72,6 +72,6 @@ def story(step: Event, end: Event, faults: list[Event]) -> str:
     other = f"token {end.token}" if end.token else "no holder"
     aimed = next((fault.what for fault in faults if fault.token == step.token), "none")
     return (
-        f"the {step.what} of {step.holder} went on with token {step.token} of record {step.key}, "
+        f"the {step.what} of {step.holder} continued with token {step.token} of record {step.key}, "
         f"{step.since - end.at:.3f} s after {proof} {other} (fault: {aimed})"
     )
