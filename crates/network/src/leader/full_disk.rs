@@ -61,8 +61,9 @@ impl FullDisk {
     /// Only one task may call this.
     pub(crate) fn set(&self, is_full: bool) {
         if let Some(periods) = self.periods.as_ref().filter(|_| is_full != self.is_full()) {
-            // A follower's estimate may be far ahead after an outage.
-            let now_ms = self.time.present().map_or(self.state.applied().clock_ms, |it| it.ms);
+            let applied = self.state.applied();
+            let estimate = self.time.estimate_of(applied.term);
+            let now_ms = estimate.map_or(applied.clock_ms, |it| it.ms - it.excess_ms);
             let mut periods = periods.lock();
             periods.retain(|period| period.matters_at(now_ms));
             match periods.last_mut() {

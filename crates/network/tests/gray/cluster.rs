@@ -295,6 +295,16 @@ impl Caller {
         }
     }
 
+    /// Sends an acquire that waits for its turn.
+    pub(crate) async fn wait(self, command: Command, wait: Duration) -> Result<Answer, String> {
+        let ask = Ask::Command { command, wait_ms: wait.as_millis().try_into().unwrap() };
+        let frame = self.0.call(ask, 2 * wait, false).await.map_err(|error| error.to_string())?;
+        match frame.reply.map_err(|refusal| format!("{refusal:?}"))? {
+            Reply::Answer(decided) => Ok(decided.answer),
+            other => panic!("{other:?}"),
+        }
+    }
+
     /// Acquires a new record, and completes it with a result of this size. Returns the time for both.
     pub(crate) async fn cycle(&self, bytes: usize) -> Result<Duration, String> {
         self.run(acquire("test", 30_000), bytes).await

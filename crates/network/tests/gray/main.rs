@@ -15,6 +15,7 @@ mod combined;
 mod founders;
 mod links;
 mod mtu;
+mod outages;
 mod overload;
 #[cfg(target_os = "linux")]
 mod seed;

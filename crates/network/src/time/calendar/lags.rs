@@ -72,7 +72,23 @@ impl Lags {
                 all.iter().fold((UNBOUNDED, 0), |sum, it| (sum.0.min(it.0), sum.1.max(it.1)));
             (from_ms, median.copied().unwrap_or(range))
         };
-        Self(starts.into_iter().map(vote).collect())
+        Self(starts.into_iter().map(vote).collect()).narrowed()
+    }
+
+    /// A lag cannot shrink towards the past. So a range lies between its neighbors, even if a member
+    /// that knows little has widened it.
+    fn narrowed(mut self) -> Self {
+        let mut earlier_ms = UNBOUNDED;
+        for (_, (least_ms, most_ms)) in &mut self.0 {
+            *most_ms = earlier_ms.max(*least_ms).min(*most_ms);
+            earlier_ms = *most_ms;
+        }
+        let mut later_ms = 0;
+        for (_, (least_ms, most_ms)) in self.0.iter_mut().rev() {
+            *least_ms = later_ms.max(*least_ms).min(*most_ms);
+            later_ms = *least_ms;
+        }
+        self
     }
 
     /// The minimum and the maximum lag of a cluster time.
