@@ -190,6 +190,7 @@ impl Sum {
             Variant { actions: true, .. } => &crate::gray::actions::FLOORS,
             Variant { liveness: true, .. } => &crate::gray::liveness::FLOORS,
             Variant { locks: true, .. } => &crate::gray::locks::FLOORS,
+            Variant { outages: true, .. } => &crate::gray::outages::FLOORS,
             _ => &FLOORS,
         };
         let short: Vec<String> = floors

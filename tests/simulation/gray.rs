@@ -16,6 +16,7 @@ pub(crate) mod liveness;
 pub(crate) mod locks;
 mod names;
 mod network;
+pub(crate) mod outages;
 pub(crate) mod quorum_loss;
 mod tap;
 

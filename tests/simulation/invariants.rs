@@ -88,8 +88,8 @@ pub(crate) struct Checker {
     /// The upper bound of cluster time at the start of the run. Each stamp, moved back to the
     /// start by the fastest clock, can lower it.
     start_ms: f64,
-    /// Cluster time of each term's leader.
-    leader_times: BTreeMap<u64, LeaderTime>,
+    /// Cluster time of each term's leader: at first, and whenever it has stood still.
+    leader_times: BTreeMap<u64, Vec<LeaderTime>>,
     /// The last known term of each node.
     terms: BTreeMap<u64, u64>,
     last_seen: BTreeMap<u64, LastSeen>,
@@ -174,7 +174,7 @@ impl Checker {
                 self.disks.appended(&status.members);
             }
             if let Some(time) = running.leader_time {
-                self.leader_times.entry(time.term).or_insert(time);
+                self.note_time(time);
             }
             let mut last = self.last_seen.remove(id).unwrap_or_default();
             let looked = self.check_node(*id, &running, status.as_ref(), &mut last, elapsed);
@@ -195,6 +195,15 @@ impl Checker {
             if let Err(wrong) = self.check_bound(bound, applied, &leaders) {
                 self.wrong.push(format!("node {id}: {wrong}"));
             }
+        }
+    }
+
+    fn note_time(&mut self, time: LeaderTime) {
+        let times = self.leader_times.entry(time.term).or_default();
+        times.pop_if(|last| last.ms == time.ms);
+        if times.last().is_none_or(|last| last.present_ms(time.at) > (time.ms + ROUNDING_MS) as f64)
+        {
+            times.push(time);
         }
     }
 
@@ -357,7 +366,8 @@ impl Checker {
         let mut answers = Answers::default();
         if let EntryPayload::Normal(normal) = &entry.payload {
             let term = entry.log_id().committed_leader_id().term;
-            if let Some(time) = self.leader_times.get(&term) {
+            let times = self.leader_times.get(&term).map_or(&[][..], Vec::as_slice);
+            if let Some(time) = times.iter().rfind(|time| time.ms < normal.stamp_ms) {
                 let taken_ms = time.elapsed_ms(normal.stamp_ms);
                 let start_ms = normal.stamp_ms as f64 - taken_ms * self.fastest;
                 self.start_ms = self.start_ms.min(start_ms);

@@ -37,6 +37,11 @@ pub(crate) const DISK_MAX_US: u64 = 3_000;
 /// Longest time of one operation on a slow disk, in microseconds.
 const SLOW_DISK_MAX_US: u64 = 300_000;
 
+/// The server's default.
+pub(crate) const IDLE_TICK: Duration = Duration::from_secs(2);
+/// Whether the nodes of this run have idle ticks, so that cluster time stops in an outage.
+pub(crate) static HAS_IDLE_TICKS: AtomicBool = AtomicBool::new(false);
+
 /// How often a node publishes what it knows of cluster time.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -125,6 +130,11 @@ impl Machine {
         mode: JoinMode,
         max_version: ClusterVersion,
     ) -> Self {
+        let mut policy = Policy::default();
+        if HAS_IDLE_TICKS.load(Ordering::Relaxed) {
+            // Runs with short timeouts have short faults, too.
+            policy.idle_tick = IDLE_TICK.min(config.election_max * 2);
+        }
         Self {
             id,
             disk: SimulatedDisk::default(),
@@ -136,7 +146,7 @@ impl Machine {
                 region: config.region.clone().or_else(|| region_name(region(id)).parse().ok()),
                 ..config.clone()
             },
-            policy: Mutex::default(),
+            policy: Mutex::new(policy),
             has_caches: Mutex::default(),
             disk_delay: Arc::default(),
             table_delay: Arc::default(),

@@ -10,6 +10,7 @@
 //!     tests/simulate --liveness             # demands service under sequences of faults: see `gray::liveness`
 //!     tests/simulate --actions              # performs what the cluster approves: see `gray::actions`
 //!     tests/simulate --quorum-loss          # times the return of service: see `gray::quorum_loss`
+//!     tests/simulate --outages              # keeps a lease while nothing commits: see `gray::outages`
 //!     tests/simulate --founders             # starts a second cluster with the same ID: see `gray::founders`
 //!     tests/simulate --locks                # checks locks and semaphores: see `gray::locks`
 //!
@@ -21,6 +22,7 @@
 //!   what was synced, and sometimes a part of the rest.
 //! - *Clocks* of nodes run up to 9 % too fast or too slow, each at its own rate. They stand still
 //!   while their machine is suspended. Their wall clocks are hours apart at bootstrap.
+//! - *Idle ticks* are on in half of the seeds. Cluster time then stops in an outage.
 //! - *Randomness* is one stream: see `entropy`.
 //! - *Clients* send single commands over frames to any node, and record a history: see `clients`.
 //! - *Regions* are distant in one run of three, or with `--regions` in all: see `wan`. Such a run also
@@ -70,6 +72,7 @@ mod wan;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
@@ -138,6 +141,9 @@ struct Variant {
     /// Takes the majority from the leader, and demands a commit within a bound.
     #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
     quorum_loss: bool,
+    /// Stops all commits for a while, and demands that only a dead holder loses its lease.
+    #[arg(long, conflicts_with_all = ["regions", "service", "locks", "founders"])]
+    outages: bool,
     /// Runs locks and semaphores, with cancellations, late copies of requests and frozen holders.
     #[arg(long, conflicts_with_all = ["defect", "regions", "service"])]
     locks: bool,
@@ -164,6 +170,7 @@ impl Variant {
         args.extend(script.map(|script| format!("--script={}", script.get_name())));
         args.extend(self.actions.then(|| "--actions".to_owned()));
         args.extend(self.quorum_loss.then(|| "--quorum-loss".to_owned()));
+        args.extend(self.outages.then(|| "--outages".to_owned()));
         args.extend(self.locks.then(|| "--locks".to_owned()));
         args.extend(self.founders.then(|| "--founders".to_owned()));
         args.extend((self.slack > 1).then(|| format!("--slack={}", self.slack)));
@@ -179,6 +186,8 @@ enum Defect {
     LyingDisks,
     /// One clock runs 50 % too fast, far more than any real clock.
     WildClock,
+    /// With `--outages`: cluster time runs on while nothing can commit.
+    TimeRunsOn,
 }
 
 fn main() -> ExitCode {
@@ -204,12 +213,15 @@ fn main() -> ExitCode {
     }
     std::panic::set_hook(Box::new(|panic| run::PANICS.lock().push(panic.to_string())));
     entropy::begin(seed);
+    // The variants choose their cases by remainders of the seed, so this must not be one.
+    machine::HAS_IDLE_TICKS.store(seed.count_ones() % 2 == 1, Ordering::Relaxed);
     // Random state that this thread already has does not depend on the seed: run in a new thread.
     let run = match args.variant {
         Variant { gray: true, .. } => gray::run,
         Variant { liveness: true, .. } => gray::liveness::run,
         Variant { actions: true, .. } => gray::actions::run,
         Variant { quorum_loss: true, .. } => gray::quorum_loss::run,
+        Variant { outages: true, .. } => gray::outages::run,
         Variant { locks: true, .. } => gray::locks::run,
         Variant { founders: true, .. } => gray::founders::run,
         _ => run::run,

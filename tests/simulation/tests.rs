@@ -120,6 +120,11 @@ fn service_returns_after_the_leader_has_lost_its_majority() {
 }
 
 #[test]
+fn only_a_dead_holder_loses_its_lease_in_an_outage() {
+    are_right(&["--outages", "--from", "0", "--seeds", "7"]);
+}
+
+#[test]
 fn a_second_founder_grants_nothing_and_is_reported() {
     are_right(&["--founders", "--from", "0", "--seeds", "4"]);
 }
@@ -154,6 +159,12 @@ fn is_found(defect: &str, word: &str) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{defect} was not found: {stderr}");
     assert!(stderr.contains(word), "{defect} is not called {word}: {stderr}");
+}
+
+#[test]
+fn time_that_runs_on_in_an_outage_is_found() {
+    let output = simulate(&["--outages", "--seed=0", "--defect=time-runs-on"]);
+    assert!(stdout(&output).contains("kept: the lease was taken over"), "{output:?}");
 }
 
 #[test]

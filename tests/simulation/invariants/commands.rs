@@ -27,7 +27,9 @@ impl Checker {
             let EntryPayload::Normal(normal) = &entry.payload else { continue };
             let (term, index) = (entry.log_id.committed_leader_id().term, entry.log_id.index);
             // A term can begin and end between two checks.
-            let stamped = self.leader_times.get(&term).map_or(*seen_at, |time| {
+            let times = self.leader_times.get(&term).map_or(&[][..], Vec::as_slice);
+            let time = times.iter().rfind(|time| time.ms < normal.stamp_ms).or(times.first());
+            let stamped = time.map_or(*seen_at, |time| {
                 Duration::from_secs_f64(time.elapsed_ms(normal.stamp_ms).max(0.0) / 1000.0)
             });
             for (command, answer) in normal.commands.iter().zip(&answers.answers) {
