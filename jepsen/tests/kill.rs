@@ -44,7 +44,7 @@ struct Run {
 
 impl Run {
     fn start(workload: Workload, seed: u64) -> Self {
-        Self::on(Cluster::start(), workload, seed)
+        Self::on(Cluster::for_seed(seed), workload, seed)
     }
 
     fn on(cluster: Cluster, workload: Workload, seed: u64) -> Self {
@@ -77,6 +77,15 @@ impl Run {
         self.operate(id, "/v1/cluster/transfer", &json!({ "to": id }));
         self.wait_for_answers(BETWEEN / 3);
         self.operate(id, "/v1/cluster/snapshot", &json!({}));
+    }
+
+    /// Kills the leader, and restarts it after the others have served.
+    fn kill_leader(&mut self) {
+        let leader = self.cluster.leader();
+        self.cluster.kill(leader);
+        self.wait_for_answers(BETWEEN);
+        self.cluster.restart(leader);
+        self.cluster.wait_ready();
     }
 
     /// Repeats a request of an operator until a node accepts it.
@@ -117,11 +126,7 @@ fn a_cluster_whose_leaders_and_then_all_nodes_are_killed_gives_no_wrong_answer()
     let mut run = Run::start(Workload::Dedup, seed("kill"));
     for _ in 0..3 {
         run.wait_for_answers(BETWEEN);
-        let leader = run.cluster.leader();
-        run.cluster.kill(leader);
-        run.wait_for_answers(BETWEEN);
-        run.cluster.restart(leader);
-        run.cluster.wait_ready();
+        run.kill_leader();
     }
     run.wait_for_answers(BETWEEN);
     for id in 1..=3 {
@@ -196,7 +201,8 @@ fn a_resumed_leader_does_not_answer_from_its_old_state() {
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         body
     };
-    let held = http::post(&old, "/v1/acquire", &with(json!({ "lease_ms": 500 }))).body();
+    let held =
+        http::post_with_retries(&old, "/v1/acquire", &with(json!({ "lease_ms": 500 }))).body();
     assert_eq!(held["outcome"], "acquired");
     let token = held["token"].as_u64().unwrap();
     let path = "/v1/scopes/pause/keys/k";
@@ -229,7 +235,10 @@ fn a_resumed_leader_does_not_answer_from_its_old_state() {
     });
     assert_eq!(stolen["took_over"]["token"], token);
     let done = with(json!({ "token": stolen["token"], "payload": { "text": "new" } }));
-    assert_eq!(http::post(&other, "/v1/complete", &done).body()["outcome"], "completed");
+    assert_eq!(
+        http::post_with_retries(&other, "/v1/complete", &done).body()["outcome"],
+        "completed"
+    );
     cluster.resume(leader);
 
     let answers: Vec<_> = asked.iter_mut().map(|asked| asked.answer().unwrap()).collect();
@@ -273,7 +282,8 @@ fn a_command_that_is_proposed_but_not_committed_in_time_has_an_unknown_outcome()
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         body
     };
-    let token = http::post(&node, "/v1/acquire", &name("held")).body()["token"].clone();
+    let token =
+        http::post_with_retries(&node, "/v1/acquire", &name("held")).body()["token"].clone();
     let writes = [
         ("acquire", with("free", json!({ "holder": "unknown" }))),
         ("extend", with("held", json!({ "token": token, "lease_ms": 60_000 }))),
@@ -390,6 +400,7 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
 
     for (id, is_new) in [(first, true), (second, true), (second, false), (last, true)] {
         run.install(id, if is_new { new[&id].clone() } else { older(&new[&id]) });
+        run.kill_leader();
         assert_restorable(&node);
         let early = http::post(&node, "/v1/cluster/finalize", &json!({}));
         assert!(early.status != 200 || !is_raised, "an older build is still a member");

@@ -148,7 +148,8 @@ impl Drop for EndOnDrop<'_> {
 }
 
 fn contend(limit: u64) {
-    let (mut cluster, seed) = (Cluster::start(), seed("locks"));
+    let seed = seed("locks");
+    let mut cluster = Cluster::for_seed(seed);
     let nodes = cluster.nodes().iter().map(|node| node.http.clone()).collect();
     let run = &Run { nodes, limit, ..Run::default() };
     std::thread::scope(|threads| {
