@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import shlex
 import shutil
 import subprocess
 import sys
@@ -32,11 +31,6 @@ PROGRAMS = {
     f"{APPS}/spring": {"spring"},
     f"{APPS}/typescript": {"express", "fastify"},
 }
-# With any library, the Go driver of 57f5d35 crashes if `serve` has no wait_ms. Its input gets the
-# default, which a later field of the same name overrides.
-ADD_WAIT = """exec "$0" < <(stdbuf -oL sed 's/"do": "serve"/&, "wait_ms": 0/')"""
-GO_DRIVER = shlex.join(["bash", "-c", ADD_WAIT, "{root}/drivers/go/driver"])
-OPTIONS = {("57f5d35", "clients"): [f"--driver=go={GO_DRIVER}"]}
 
 
 def build(tree: Tree, parent: str, wanted: set[str]) -> None:
@@ -89,7 +83,7 @@ def main(suite: str, arguments: list[str]) -> int:
         tree, played = Tree(Path(work)), f"{work}/played"
         variables = prepare(tree, arguments)
         print(f"The programs of {RELEASE}, with today's libraries:", flush=True)
-        released = [f"--write-played={played}", *OPTIONS.get((RELEASE, suite), []), *arguments]
+        released = [f"--write-played={played}", *arguments]
         codes = {run(tree.folder / "tests" / suite, released, **variables)}
         if suite == "frameworks" or not is_unchanged("tests/clients/*.py", "tests/clients/*.yaml"):
             print("What is new since then, with today's programs:", flush=True)
