@@ -476,6 +476,12 @@ fn commands_enter_the_log_in_one_module() {
     assert_eq!(found, set(["network/src/leader/propose.rs"]));
 }
 
+/// A majority replaces a suspected leader within its lease.
+#[test]
+fn no_read_relies_on_the_leaders_lease() {
+    assert_eq!(sources_with(&["network", "server"], &["LeaseRead"]), set([]));
+}
+
 #[test]
 fn requests_touch_no_file_but_through_storage() {
     let path = ["api", "client", "idempotency", "network", "state-machine", "transport"];

@@ -172,6 +172,21 @@ pub struct Policy {
     /// As the leader, it stores the "not kept" mark in place of a result with more bytes than this. The
     /// exact scope applies, or else the longest prefix. A limit below 4 KiB counts as 4 KiB.
     pub max_result_sizes: BTreeMap<ScopePattern, u64>,
+    /// As a follower, it suspects a leader that sends nothing and responds to no dial for this long. A
+    /// majority then replaces that leader. Zero turns that off, and the minimum is two heartbeats. The
+    /// default is [`Config::election_max`] with [`Profile::Wan`], and otherwise off.
+    pub silent_leader_timeout: Option<Duration>,
+    /// As a follower, it does not suspect a leader whose port refuses connections.
+    pub ignore_refused_connections: bool,
+}
+
+impl Policy {
+    /// The [`Policy::silent_leader_timeout`] in effect. None if it is off.
+    pub(crate) fn silence_limit(&self, config: &Config) -> Option<Duration> {
+        let default = (config.profile == Profile::Wan).then_some(config.election_max);
+        let limit = self.silent_leader_timeout.or(default).filter(|limit| !limit.is_zero())?;
+        Some(limit.max(config.heartbeat * 2))
+    }
 }
 
 fn ms(duration: Duration) -> u64 {
@@ -230,5 +245,25 @@ impl Config {
             enable_leader_restore: Some(false),
             ..openraft::Config::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_wan_replaces_a_silent_leader_by_default_and_never_before_two_heartbeats() {
+        let limit = |profile, heartbeat_ms, setting: Option<u64>| {
+            let heartbeat = Duration::from_millis(heartbeat_ms);
+            let silent_leader_timeout = setting.map(Duration::from_millis);
+            let policy = Policy { silent_leader_timeout, ..Policy::default() };
+            policy.silence_limit(&Config { profile, heartbeat, ..Config::default() }).map(ms)
+        };
+        assert_eq!([limit(Profile::Lan, 100, None), limit(Profile::Auto, 100, None)], [None; 2]);
+        assert_eq!(limit(Profile::Wan, 100, None), Some(1000));
+        assert_eq!(limit(Profile::Wan, 700, None), Some(1400));
+        assert_eq!(limit(Profile::Wan, 100, Some(0)), None);
+        assert_eq!(limit(Profile::Lan, 100, Some(300)), Some(300));
     }
 }

@@ -1,6 +1,7 @@
 //! Starts and stops the [`parts`] of a node and its [`tasks`] in the right order.
 
 mod enter;
+mod failover;
 mod joint;
 mod leaderless;
 mod moved;
@@ -169,6 +170,7 @@ impl Node {
         node.spawn(Arc::clone(&service.peers.resumable).expire());
         node.spawn_upkeep();
         node.spawn_for_regions(measured);
+        node.spawn_for_failover(&policy);
         let ports = [(); 2].map(|()| Port::new(core.config.places));
         node.spawn(revocations::run(Arc::clone(&shared.router), ports.clone()));
         let [rpc_port, http_port] = ports;

@@ -138,6 +138,7 @@ impl Core {
             spares: Arc::default(),
             streams: Arc::default(),
             elections: Arc::new(Elections::new(log.clone(), config.election_max)),
+            suspicion: Arc::default(),
             quiet: Arc::new(Quiet::new(config.election_max, config.longest_election() * 2)),
             waiters: Arc::clone(&waiters),
         };
@@ -317,6 +318,8 @@ impl Core {
             identity: Arc::clone(&self.dialler.identity),
             proposer: self.proposer.clone(),
             answer_within: self.dialler.answer_within,
+            elections: Arc::clone(&self.dialler.elections),
+            suspicion: Arc::clone(&self.dialler.suspicion),
             heard,
         }
     }

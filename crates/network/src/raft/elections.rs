@@ -4,12 +4,17 @@
 //! A candidacy is only delayed, by a bounded time, and no vote is held back. A sick member may have the
 //! only complete log.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
+use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
-use tenure_storage::LogStore;
+use tenure_storage::{LogStore, TypeConfig};
+use tokio::sync::watch;
 use tokio::time::Instant;
+
+use super::rivals::Rivals;
 
 /// A sick node stands after this many election timeouts without a leader. Others take two at most.
 const YIELD: u32 = 3;
@@ -17,6 +22,8 @@ const YIELD: u32 = 3;
 const MAX_DOUBLINGS: u64 = 3;
 /// The syncs in a row that an election takes: of two votes, and of the winner's on both nodes.
 const SYNCS: u32 = 4;
+/// Maximum split votes in a row that cause no backoff.
+const MAX_SPLITS: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct Elections {
@@ -24,6 +31,9 @@ pub(crate) struct Elections {
     /// The longest election timeout of the settings.
     timeout: Duration,
     state: Mutex<State>,
+    rivals: Mutex<Rivals>,
+    /// The node that last got a pre-vote from this one.
+    candidate: watch::Sender<u64>,
     /// The last term in which this node has begun a transfer as the leader, and when.
     transferred: Mutex<Option<(u64, Instant)>>,
 }
@@ -35,6 +45,8 @@ struct State {
     settled: u64,
     /// The term for which this node wants to stand, and from when on it may.
     next: Option<(u64, Instant)>,
+    /// The terms since `settled` in which a voter has promptly refused this node for a rival.
+    splits: BTreeSet<u64>,
 }
 
 impl Elections {
@@ -44,6 +56,8 @@ impl Elections {
             log,
             timeout,
             state: Mutex::new(State { settled, ..State::default() }),
+            rivals: Mutex::new(Rivals::new(timeout)),
+            candidate: watch::Sender::default(),
             transferred: Mutex::default(),
         }
     }
@@ -66,6 +80,37 @@ impl Elections {
         *state = State { settled: term, is_yielding: state.is_yielding, ..State::default() };
     }
 
+    /// This node has granted a pre-vote.
+    pub(super) fn granted(&self, request: &VoteRequest<TypeConfig>) {
+        self.rivals.lock().granted(request);
+        self.candidate.send_replace(request.vote.leader_id.voted_for);
+    }
+
+    /// Changes to the candidate of each pre-vote that this node grants.
+    pub(crate) fn watch_candidate(&self) -> watch::Receiver<u64> {
+        self.candidate.subscribe()
+    }
+
+    /// An error if this node makes way for a rival, in its round of pre-votes that `began`.
+    pub(super) fn check_rivals(
+        &self,
+        own: &VoteRequest<TypeConfig>,
+        began: Instant,
+    ) -> io::Result<()> {
+        if self.rivals.lock().go_first(own, began) {
+            return Err(io::Error::other("this node makes way for another candidate"));
+        }
+        Ok(())
+    }
+
+    /// A voter has refused this node after `took`, because it has voted for another node in `term`.
+    pub(super) fn split(&self, term: u64, took: Duration) {
+        let splits = &mut self.state.lock().splits;
+        if took < self.timeout / 2 && splits.len() < MAX_SPLITS {
+            splits.insert(term);
+        }
+    }
+
     /// The election timeout for `term`, after the failed elections before it.
     fn grown(&self, state: &State, term: u64) -> Duration {
         self.timeout * (1 << term.saturating_sub(state.settled + 1).min(MAX_DOUBLINGS))
@@ -76,8 +121,9 @@ impl Elections {
         let mut state = self.state.lock();
         if state.next.is_none_or(|(next, _)| next != term) {
             let grown = self.grown(&state, term);
-            // One split vote is ordinary, and Raft's own timeout resolves it.
-            let backoff = (grown / 2).saturating_sub(self.timeout);
+            // Raft's own timeout resolves one failure, and a longer wait does not prevent a split.
+            let slow = self.grown(&state, term.saturating_sub(state.splits.len() as u64));
+            let backoff = (slow / 2).saturating_sub(self.timeout);
             let syncs = (self.log.sync_latency() * SYNCS).min((grown - self.timeout) * SYNCS);
             let delay = (backoff + syncs).mul_f64(rand::random_range(1.0..2.0));
             state.next = Some((term, Instant::now() + delay));
@@ -98,5 +144,32 @@ impl Elections {
     /// How long to wait for a vote. openraft counts a late one while the election is still running.
     pub(super) fn vote_timeout(&self, term: u64) -> Duration {
         self.grown(&self.state.lock(), term) * 2
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use tenure_storage::{Disk, SimulatedDisk};
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(1);
+
+    /// Whether a node stands at once after this many split votes, each refused after `took`.
+    fn stands_at_once(splits: u64, took: Duration) -> bool {
+        let disk = Disk::simulated(&SimulatedDisk::default());
+        let storage = tenure_storage::open(&disk, Path::new("node"), 1, Some("test")).unwrap();
+        let elections = Elections::new(storage.log.clone(), TIMEOUT);
+        (1..=splits).for_each(|term| elections.split(term, took));
+        elections.check_due(splits + 1, None).is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn prompt_split_votes_cause_no_backoff_until_they_are_too_many() {
+        assert!(stands_at_once(3, TIMEOUT / 4));
+        assert!(!stands_at_once(3, TIMEOUT), "slow voters need the longer timeout");
+        assert!(!stands_at_once(6, TIMEOUT / 4));
     }
 }

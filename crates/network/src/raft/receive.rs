@@ -23,6 +23,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use openraft::alias::SnapshotOf;
 use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 use tenure_state_machine::Reached;
 use tenure_storage::{Raft, SnapshotMeta, StateStore, TypeConfig, Vote};
@@ -34,12 +35,14 @@ use tokio::time::{Instant, timeout};
 
 use crate::health::{Details, Report, Verdict};
 use crate::leader::propose::Proposer;
+use crate::raft::elections::Elections;
 use crate::raft::envelope::{self, Relayed, Request, Response};
 use crate::raft::guards;
 use crate::raft::identity::Identity;
 use crate::raft::messages::{self, Append, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::roles::HeardLeader;
 use crate::raft::snapshot::receive::{Download, Resumable};
+use crate::raft::suspicion::Suspicion;
 use crate::raft::vitals::Reporter;
 use crate::time::calendar::Calendar;
 use crate::time::cluster_time::{Heard, LeaderTime};
@@ -129,6 +132,8 @@ pub(crate) struct PeerService {
     pub(crate) host: Arc<dyn Host>,
     /// How long a leader waits for the next answer of a stream.
     pub(crate) answer_within: Duration,
+    pub(crate) elections: Arc<Elections>,
+    pub(crate) suspicion: Arc<Suspicion>,
     pub(crate) heard: watch::Sender<HeardLeader>,
 }
 
@@ -193,7 +198,9 @@ pub(crate) async fn serve(
         if let Err(reason) = service.check_allowed(&message, &allowed) {
             push(&mut bytes, &PeerAnswer::Failed(reason))?;
         } else if let PeerMessage::Stream(first) = message {
-            return serve_stream(frames, &replies, service, from, first, reading).await;
+            let ended = serve_stream(frames, &replies, service, from, first, reading).await;
+            service.suspicion.stream_ended();
+            return ended;
         } else {
             service.hear(from, reading);
             // The next chunk may be there already.
@@ -348,8 +355,7 @@ impl PeerService {
                 PeerAnswer::Vote(self.raft.vote(request).await.map_err(text)?.into())
             }
             PeerMessage::PreVote(request) => {
-                let request = request.try_into().map_err(text)?;
-                PeerAnswer::Vote(self.raft.pre_vote(request).await.map_err(text)?.into())
+                self.pre_vote(request.try_into().map_err(text)?).await?
             }
             PeerMessage::Transfer(request) => {
                 let request = request.try_into().map_err(text)?;
@@ -384,6 +390,16 @@ impl PeerService {
                 PeerAnswer::Ticked { index: self.state.applied().index }
             }
         })
+    }
+
+    async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<PeerAnswer, String> {
+        let mut response = self.raft.pre_vote(request.clone()).await.map_err(text)?;
+        let last_message = self.time.last_message();
+        response.vote_granted |= self.suspicion.grants(&request, &response, last_message);
+        if response.vote_granted {
+            self.elections.granted(&request);
+        }
+        Ok(PeerAnswer::Vote(response.into()))
     }
 
     async fn install(

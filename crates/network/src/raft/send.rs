@@ -45,6 +45,7 @@ use crate::raft::quiet::Quiet;
 use crate::raft::snapshot::send::Upload;
 use crate::raft::spares::Spares;
 use crate::raft::streams::Streams;
+use crate::raft::suspicion::Suspicion;
 use crate::time::cluster_time::LeaderTime;
 
 type Failed = RPCError<TypeConfig>;
@@ -76,6 +77,7 @@ pub(crate) struct PeerDialler {
     pub(crate) spares: Arc<Spares<PeerConnection>>,
     pub(crate) streams: Arc<Streams>,
     pub(crate) elections: Arc<Elections>,
+    pub(crate) suspicion: Arc<Suspicion>,
     pub(crate) quiet: Arc<Quiet>,
 }
 
@@ -139,12 +141,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, member: &Member) -> Peer {
         let (dialler, address) = (self.0.clone(), member.rpc.clone());
-        Peer { dialler, target, address, connection: None, stream: None }
+        Peer { dialler, target, address, connection: None, stream: None, takes_spare: true }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, member: &Member) -> Peer {
         let mut peer = self.new_client(target, member).await;
         peer.dialler.answer_within = self.0.heartbeat_within;
+        // A new leader serves only after its first entry, which must not wait for a dial.
+        peer.takes_spare = false;
         peer
     }
 }
@@ -160,6 +164,8 @@ pub(crate) struct Peer {
     connection: Option<PeerConnection>,
     /// For streams of appends, one after the other.
     stream: Option<PeerConnection>,
+    /// Whether a stream may use up the spare connection.
+    takes_spare: bool,
 }
 
 impl Peer {
@@ -202,7 +208,7 @@ impl Peer {
     async fn connect_stream(&mut self) -> Result<(), Failed> {
         if self.stream.is_none() {
             // The voters of a new leader must hear it before they stand themselves.
-            self.stream = Some(match self.spare() {
+            self.stream = Some(match self.takes_spare.then(|| self.spare()).flatten() {
                 Some((connection, _)) => connection,
                 None => self.dial().await.map_err(unreachable)?,
             });
@@ -270,12 +276,16 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         self.dialler.identity.check_candidate(request.last_log_id).map_err(broken)?;
-        let limit = self.dialler.elections.vote_timeout(request.vote.leader_id.term);
+        let (term, began) = (request.vote.leader_id.term, Instant::now());
+        let limit = self.dialler.elections.vote_timeout(term);
         let PeerAnswer::Vote(response) =
             self.call_at_once(limit, || PeerMessage::Vote(request.into())).await?
         else {
             return Err(broken(unexpected()));
         };
+        if !response.vote_granted && response.vote.term == term {
+            self.dialler.elections.split(term, began.elapsed());
+        }
         let term = if response.vote_granted { response.vote.term } else { 0 };
         self.record_seen(Reached { term, index: 0 })?;
         response.try_into().map_err(broken)
@@ -289,11 +299,16 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         self.dialler.identity.check_candidate(request.last_log_id).map_err(broken)?;
         let (term, silence) = (request.vote.leader_id.term, self.dialler.time.silence());
         self.dialler.elections.check_due(term, silence).map_err(broken)?;
+        let (own, began) = (request.clone(), Instant::now());
+        self.dialler.elections.check_rivals(&own, began).map_err(broken)?;
         let PeerAnswer::Vote(response) =
             self.call_at_once(option.hard_ttl(), || PeerMessage::PreVote(request.into())).await?
         else {
             return Err(broken(unexpected()));
         };
+        if response.vote_granted {
+            self.dialler.elections.check_rivals(&own, began).map_err(broken)?;
+        }
         response.try_into().map_err(broken)
     }
 
@@ -573,13 +588,14 @@ mod tests {
             spares: Arc::default(),
             streams: Arc::default(),
             elections: Arc::new(Elections::new(storage.log.clone(), Duration::from_secs(1))),
+            suspicion: Arc::default(),
             quiet: Arc::new(Quiet::new(Duration::from_secs(1), Duration::from_secs(2))),
         };
         let (here, there) = tokio::io::duplex(1024);
         let (read, write) = tokio::io::split(here);
         let stream = Some(PeerConnection::new(Socket::new(read, write)));
         let address = "nowhere".to_owned();
-        (Peer { dialler, target: 2, address, connection: None, stream }, there)
+        (Peer { dialler, target: 2, address, connection: None, stream, takes_spare: true }, there)
     }
 
     fn log_id(index: u64) -> LogId {

@@ -2,9 +2,9 @@
 //!
 //! Each range of sizes has its own connections, so no heartbeat waits for the transfer of a result.
 
+mod lane;
 mod line;
 
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
@@ -19,7 +19,8 @@ use tenure_api::{Cause, NodeAddress};
 use tenure_transport::{Connection, Envelope, Sender};
 use tokio::time::{Instant, timeout_at};
 
-use self::line::{Line, Turn};
+use self::lane::{Lane, Link};
+use self::line::Turn;
 use crate::raft::identity::Identity;
 use crate::raft::net::MemberNet;
 use crate::request::admitted::Admitted;
@@ -30,8 +31,6 @@ use crate::request::undecided::Undecided;
 use crate::request::weight;
 use crate::router::early::Early;
 
-/// Maximum connections of a lane. Each carries some thousand requests, including long waits.
-const CONNECTIONS: usize = 32;
 /// The maximum bytes of a request in the first two lanes: of a single command with a small result, and of
 /// a batch without results.
 const LANE_BYTES: [usize; 2] = [2 * 1024, 32 * 1024];
@@ -53,39 +52,6 @@ pub(crate) struct Forwarder {
     /// The leader that has last failed a request, when, and why.
     obstacle: Mutex<Option<(u64, Instant, Cause)>>,
 }
-
-/// The connections for requests of one size.
-#[derive(Debug, Default)]
-struct Lane {
-    connections: Mutex<Vec<Arc<Link>>>,
-    dials: Mutex<HashMap<String, Arc<Dial>>>,
-}
-
-/// A connection, and the requests that wait to be written to it.
-#[derive(Debug)]
-struct Link {
-    connection: Connection,
-    line: Arc<Line>,
-}
-
-impl Lane {
-    /// A connection to the leader that is not full. If all are full and no more are allowed, the
-    /// last one.
-    fn current(&self, leader: &NodeAddress) -> Option<Arc<Link>> {
-        let mut links = self.connections.lock();
-        links.retain(|link| {
-            let open = &link.connection;
-            open.address() == leader.rpc && open.node_id() == leader.id && !open.is_closed()
-        });
-        let roomy = links.iter().find(|link| !link.connection.is_full());
-        let last = links.last().filter(|_| links.len() >= CONNECTIONS);
-        roomy.or(last).cloned()
-    }
-}
-
-/// Locked by the request that dials an address, so that the others wait and do not dial too. Holds
-/// the time of the last failure. It counts for all requests that were waiting at that time.
-type Dial = tokio::sync::Mutex<Option<Instant>>;
 
 impl Forwarder {
     pub(crate) fn new(
@@ -116,6 +82,19 @@ impl Forwarder {
 
     fn note(&self, leader: &NodeAddress, cause: Cause) {
         *self.obstacle.lock() = Some((leader.id, Instant::now(), cause));
+    }
+
+    /// Dials a node that is about to lead.
+    pub(crate) fn prepare(&self, candidate: &NodeAddress) {
+        let lane = self.lane(0);
+        if lane.current(candidate).is_none() {
+            drop(lane.dial(candidate, || self.connect(candidate)));
+        }
+    }
+
+    /// Ends the requests to a leader that will not respond. Those that were sent have an unknown outcome.
+    pub(crate) fn give_up(&self, leader: u64) {
+        self.lanes.iter().for_each(|lane| lane.close(leader));
     }
 
     /// Sends `ask` to the leader, and waits for the answer until `deadline`.
@@ -208,11 +187,12 @@ impl Forwarder {
     ) -> Result<(Arc<Link>, Turn), Undecided> {
         let credential = origin.authority.credential();
         loop {
-            let Ok(Some(link)) = timeout_at(deadline, self.link(lane, leader)).await else {
+            let link = lane.link(leader, || self.connect(leader));
+            let Ok(Some(link)) = timeout_at(deadline, link).await else {
                 self.note(leader, Cause::Unreachable);
                 return Err(Undecided::NotProposed);
             };
-            let Link { connection, line } = &*link;
+            let Link { connection, line, .. } = &*link;
             let turn = line.enter(connection, credential, commands(ask), deadline);
             let turn = timeout_at(deadline, turn).await.map_err(|_| congested(connection))?;
             // The requests ahead may have filled the connection, and long waits would keep it full.
@@ -232,50 +212,29 @@ impl Forwarder {
         }
     }
 
-    /// Checks the node's incarnation. A cluster that was begun anew at the leader's address has
-    /// none of the records, and would grant them again.
-    fn check(&self, leader: &NodeAddress, connection: &Connection) -> io::Result<()> {
-        let mine = self.identity.state.founding().map(|founding| founding.incarnation);
-        if mine.is_none() || mine == connection.incarnation() {
-            return Ok(());
-        }
-        Err(io::Error::other(format!("node {} is not of this node's incarnation", leader.id)))
-    }
-
-    async fn link(&self, lane: &Lane, leader: &NodeAddress) -> Option<Arc<Link>> {
-        if let Some(open) = lane.current(leader) {
-            return Some(open);
-        }
-        let asked = Instant::now();
-        let dial = {
-            let mut dials = lane.dials.lock();
-            Arc::clone(dials.entry(leader.rpc.clone()).or_default())
-        };
-        let mut failed = dial.lock().await;
-        if let Some(open) = lane.current(leader) {
-            return Some(open);
-        }
-        if failed.is_some_and(|failed| failed >= asked) {
-            return None;
-        }
+    fn connect(&self, to: &NodeAddress) -> impl Future<Output = io::Result<Connection>> + use<> {
         let hello = Hello::new(Some(self.identity.cluster_id.clone()), Role::Client);
         let hello = Hello { forwarder: self.introduction.clone(), ..hello };
-        let dialled = self.net.connect(&leader.rpc, Some(leader.id), &hello, self.timeout).await;
-        let dialled =
-            dialled.and_then(|connection| self.check(leader, &connection).map(|()| connection));
-        match dialled {
-            Ok(connection) => {
-                let link = Arc::new(Link { connection, line: Line::new() });
-                lane.connections.lock().push(Arc::clone(&link));
-                Some(link)
-            }
-            Err(error) => {
-                tracing::debug!(%error, "the leader could not be reached");
-                *failed = Some(Instant::now());
-                None
-            }
+        let (net, to, limit) = (Arc::clone(&self.net), to.clone(), self.timeout);
+        // The dial may outlive this node's storage.
+        let identity = Arc::downgrade(&self.identity);
+        async move {
+            let connection = net.connect(&to.rpc, Some(to.id), &hello, limit).await?;
+            let identity = identity.upgrade().ok_or(io::ErrorKind::Interrupted)?;
+            check_incarnation(&identity, &connection).map(|()| connection)
         }
     }
+}
+
+/// A cluster that was begun anew at the leader's address has none of the records, and would grant them
+/// again.
+fn check_incarnation(identity: &Identity, connection: &Connection) -> io::Result<()> {
+    let mine = identity.state.founding().map(|founding| founding.incarnation);
+    if mine.is_none() || mine == connection.incarnation() {
+        return Ok(());
+    }
+    let id = connection.node_id();
+    Err(io::Error::other(format!("node {id} is not of this node's incarnation")))
 }
 
 /// Why a request has had no turn until its deadline. A leader that reads nothing may be gone.

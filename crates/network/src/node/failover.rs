@@ -1,0 +1,32 @@
+//! Connects the replacement of a lost leader with the requests that this node forwards.
+
+use std::sync::Arc;
+
+use crate::config::Policy;
+use crate::listeners::app::App;
+use crate::node::Node;
+use crate::raft::suspicion::watch::Watch;
+
+impl Node {
+    pub(super) fn spawn_for_failover(&self, policy: &Policy) {
+        let App { raft, members, router, config, .. } = &*self.shared;
+        let peers = (raft.clone(), members.dialler.clone());
+        if let Some(watch) = Watch::new(peers, router.stopping.clone(), config, policy) {
+            let router = Arc::clone(router);
+            self.spawn(watch.run(move |leader| router.forwarder.give_up(leader)));
+        }
+        self.spawn(dial_candidates(Arc::clone(&self.shared)));
+    }
+}
+
+/// Dials each node that gets a pre-vote from this one. That takes about as long as its election.
+async fn dial_candidates(app: Arc<App>) {
+    let dialler = &app.members.dialler;
+    let mut candidate = dialler.elections.watch_candidate();
+    while candidate.changed().await.is_ok() {
+        let (id, members) = (*candidate.borrow_and_update(), app.state.membership());
+        if let Some(member) = members.get_node(&id) {
+            app.router.forwarder.prepare(&dialler.identity.addresses.of(id, member));
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! The task that finds out whether this node's leader is lost, and then campaigns.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use tenure_storage::{Raft, Vote};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::is_from;
+use crate::config::{Config, Policy};
+use crate::raft::send::{Network, PeerDialler};
+use crate::time::cluster_time::LastMessage;
+
+/// The first pause between two dials, which then doubles. A dying process may accept a last connection.
+const REDIAL: Duration = Duration::from_millis(2);
+
+pub(crate) struct Watch {
+    raft: Raft,
+    dialler: PeerDialler,
+    /// A node that is stopping does not stand.
+    stopping: CancellationToken,
+    heartbeat: Duration,
+    election_min: Duration,
+    suspects_refusal: bool,
+    suspects_silence: bool,
+    /// The silence at which the dials end.
+    limit: Duration,
+}
+
+impl Watch {
+    /// None if the settings turn both kinds of suspicion off.
+    pub(crate) fn new(
+        (raft, dialler): (Raft, PeerDialler),
+        stopping: CancellationToken,
+        config: &Config,
+        policy: &Policy,
+    ) -> Option<Self> {
+        let silence = policy.silence_limit(config);
+        let watch = Self {
+            raft,
+            dialler,
+            stopping,
+            heartbeat: config.heartbeat,
+            election_min: config.election_min,
+            suspects_refusal: !policy.ignore_refused_connections,
+            suspects_silence: silence.is_some(),
+            limit: silence.unwrap_or(config.election_max),
+        };
+        (watch.suspects_refusal || watch.suspects_silence).then_some(watch)
+    }
+
+    /// Calls `replaced` with the ID of each suspected leader whose term then ends.
+    pub(crate) async fn run(self, replaced: impl Fn(u64)) {
+        loop {
+            let (vote, last) = self.next_doubt().await;
+            let leader = vote.leader_id.voted_for;
+            let Some(evidence) = self.examine(leader, last).await else { continue };
+            tracing::info!(leader, evidence, "this node suspects the leader");
+            *self.dialler.suspicion.after.lock() = last;
+            let end = async {
+                if self.is_replaced(vote, last).await {
+                    replaced(leader);
+                }
+            };
+            tokio::join!(self.campaign(vote), end);
+        }
+    }
+
+    fn vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
+
+    fn last_message(&self) -> Option<LastMessage> {
+        self.dialler.time.last_message()
+    }
+
+    fn silence(&self) -> Duration {
+        self.dialler.time.silence().unwrap_or_default()
+    }
+
+    /// The silence at which the dials start. A heartbeat that is only just due starts none.
+    fn patience(&self) -> Duration {
+        (self.limit / 2).max(self.heartbeat * 5 / 4)
+    }
+
+    /// Waits until this node votes and follows a leader whose connection has ended, or that is silent.
+    async fn next_doubt(&self) -> (Vote, Option<LastMessage>) {
+        let PeerDialler { identity, suspicion, .. } = &self.dialler;
+        loop {
+            let (before, patience) = (self.last_message(), self.patience());
+            let wait = patience.checked_sub(self.silence()).filter(|left| !left.is_zero());
+            let ended = suspicion.stream_ended.notified();
+            let has_ended = timeout(wait.unwrap_or(patience), ended).await.is_ok();
+            let (vote, last) = (self.vote(), self.last_message());
+            let follows = is_from(last, vote) && vote.leader_id.voted_for != identity.node_id;
+            if (has_ended || last == before)
+                && follows
+                && identity.is_active()
+                && self.raft.voter_ids().any(|id| id == identity.node_id)
+            {
+                return (vote, last);
+            }
+        }
+    }
+
+    /// Dials the leader until it responds. Otherwise returns the reason to suspect it.
+    async fn examine(&self, leader: u64, last: Option<LastMessage>) -> Option<&'static str> {
+        let address = self.dialler.identity.addresses.rpc(leader)?;
+        let is_refused = async {
+            let mut pause = REDIAL;
+            while self.last_message() == last {
+                match self.dialler.dial(leader, &address).await.map_err(|error| error.kind()) {
+                    Ok(_) => break,
+                    Err(io::ErrorKind::ConnectionRefused) if self.suspects_refusal => return true,
+                    Err(_) => sleep(pause).await,
+                }
+                pause = (pause * 2).min(self.heartbeat);
+            }
+            false
+        };
+        // Dials that start late get their whole time, because this node may have been stalled itself.
+        let left = self.limit.saturating_sub(self.silence().min(self.patience()));
+        let evidence = match timeout(left, is_refused).await {
+            Ok(is_refused) => is_refused.then_some("connection refused"),
+            Err(_) => self.suspects_silence.then_some("no response"),
+        };
+        evidence.filter(|_| self.last_message() == last)
+    }
+
+    /// Waits for the end of the suspicion. False if the leader has sent another message.
+    async fn is_replaced(&self, vote: Vote, last: Option<LastMessage>) -> bool {
+        let mut server = self.raft.server_metrics();
+        loop {
+            let latest = self.last_message();
+            if latest != last {
+                return !is_from(latest, vote);
+            }
+            if self.vote() != vote {
+                return true;
+            }
+            if let Ok(Err(_stopped)) = timeout(self.heartbeat, server.changed()).await {
+                return false;
+            }
+        }
+    }
+
+    fn may_stand(&self, vote: Vote) -> bool {
+        self.dialler.suspicion.holds(vote, self.last_message())
+            && self.vote() == vote
+            && !self.stopping.is_cancelled()
+    }
+
+    /// Asks for pre-votes until this node stands, or the suspicion ends.
+    async fn campaign(&self, vote: Vote) {
+        let (mut pause, mut has_stood) = (self.heartbeat / 4, false);
+        // Raft shows its new vote only after a sync. Another round would take the vote's connections.
+        while !has_stood && self.may_stand(vote) {
+            drop(timeout(self.election_min * 2, self.round(vote, &mut has_stood)).await);
+            drop(timeout(pause, self.dialler.suspicion.is_needed.notified()).await);
+            pause = (pause * 2).min(self.election_min / 2);
+        }
+    }
+
+    /// One round of pre-votes. The peers apply the same delays and checks as to Raft's own rounds.
+    async fn round(&self, vote: Vote, has_stood: &mut bool) {
+        let (own, leader) = (self.dialler.identity.node_id, vote.leader_id.voted_for);
+        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let last_log_id = self.raft.data_metrics().borrow_watched().last_log;
+        let voters = members.voter_ids().filter(|id| ![own, leader].contains(id));
+        let voters = voters.filter_map(|id| Some((id, members.get_node(&id)?.clone())));
+        let mut responses = FuturesUnordered::new();
+        for (id, member) in Vec::from_iter(voters) {
+            let mut peer = Network(self.dialler.clone()).new_client(id, &member).await;
+            let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, own), last_log_id);
+            let option = RPCOption::new(self.election_min);
+            responses.push(async move { (id, peer.pre_vote(request, option).await) });
+        }
+        let mut granted = BTreeSet::from([own]);
+        // Late responses are awaited too, because their connections are the spare ones.
+        while let Some((id, response)) = responses.next().await {
+            granted.extend(response.is_ok_and(|response| response.vote_granted).then_some(id));
+            let is_majority = |set: &BTreeSet<u64>| (set & &granted).len() * 2 > set.len();
+            let has_won = members.get_joint_config().iter().all(is_majority);
+            if has_won && !*has_stood && self.may_stand(vote) {
+                *has_stood = true;
+                // Raft ignores this once its vote has changed.
+                let transfer = TransferLeaderRequest::new(vote, own, None);
+                drop(self.raft.handle_transfer_leader(transfer).await);
+            }
+        }
+    }
+}
