@@ -93,6 +93,13 @@ def settings(named: dict[str, Json]) -> dict[str, str]:
     return {it["name"]: it.get("value") for it in container(named["StatefulSet/tenure"])["env"]}
 
 
+def test_the_failover_settings_reach_the_nodes(desk: Workstation) -> None:
+    values = "settings.silent_leader_timeout_ms=0,settings.ignore_refused_connections=true"
+    variables = settings(objects(desk.run(f"{TEMPLATE},{values}")))
+    assert variables["TENURE_SILENT_LEADER_TIMEOUT_MS"] == "0"
+    assert variables["TENURE_IGNORE_REFUSED_CONNECTIONS"] == "true"
+
+
 def test_a_site_is_refused_unless_it_would_be_part_of_one_cluster(desk: Workstation) -> None:
     for values, reason in [
         ("clusterId=", "site needs clusterId"),

@@ -243,6 +243,11 @@ impl Settings {
             election_min_ms < election_max_ms,
             "election_min_ms must be less than election_max_ms"
         );
+        let two_heartbeats = heartbeat_ms.saturating_mul(2);
+        ensure!(
+            self.silent_leader_timeout_ms.is_none_or(|ms| ms == 0 || ms >= two_heartbeats),
+            "silent_leader_timeout_ms must be 0, or at least two heartbeats ({two_heartbeats})"
+        );
         ensure!(self.snapshot_entries() > 0, "snapshot_entries must be 1 or more");
         ensure!(self.request_timeout_ms() > 0, "request_timeout_ms must be 1 or more");
         Ok(tenure_network::Config {
@@ -282,6 +287,8 @@ impl Settings {
         }
         policy.idle_tick = Duration::from_millis(self.idle_tick_ms());
         policy.expire_in_outages = self.expire_in_outages();
+        policy.silent_leader_timeout = self.silent_leader_timeout_ms.map(Duration::from_millis);
+        policy.ignore_refused_connections = self.ignore_refused_connections();
         policy.max_result_sizes = result_sizes::read(&self.max_result_size)?;
         Ok(policy)
     }
@@ -394,6 +401,21 @@ mod tests {
     }
 
     const LEAST: &str = "id = 1\nhttp = '127.0.0.1:7601'\nrpc = '127.0.0.1:7701'\ndata_dir = 'd'\n";
+
+    #[test]
+    fn the_failover_settings_reach_the_policy() {
+        let read = |more: &str| {
+            let policy = settings(&format!("{LEAST}{more}")).check(false).unwrap().policy;
+            (
+                policy.silent_leader_timeout.map(|it| it.as_millis()),
+                policy.ignore_refused_connections,
+            )
+        };
+        assert_eq!(read(""), (None, false));
+        assert_eq!(read("silent_leader_timeout_ms = 0"), (Some(0), false));
+        assert_eq!(read("silent_leader_timeout_ms = 200"), (Some(200), false));
+        assert_eq!(read("ignore_refused_connections = true"), (None, true));
+    }
 
     #[test]
     fn flags_go_before_the_file_and_the_file_before_defaults() {
@@ -526,6 +548,8 @@ mod tests {
             "heartbeat_ms = 0",
             "heartbeat_ms = 500",
             "election_min_ms = 1000",
+            "silent_leader_timeout_ms = 199",
+            "profile = 'wan'\nsilent_leader_timeout_ms = 799",
             "snapshot_entries = 0",
             "voters = 0",
             "wait_for_voters = true",

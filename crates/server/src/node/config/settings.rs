@@ -62,7 +62,7 @@ settings! {
         #[arg(value_name = "N")]
         voters: Option<u32>;
         /// Grant no lease in a new cluster until it has all its --voters. Give all voters this
-        /// setting and the same --token-floor
+        /// setting and the same --token-floor, and keep both until then
         #[arg(
             value_name = "BOOL",
             num_args = 0..=1,
@@ -81,7 +81,8 @@ settings! {
         #[arg(value_name = "ID")]
         cluster_id: Option<String>;
         /// With --bootstrap: issue only fencing tokens above N, the highest from an earlier
-        /// cluster. Use the same value on all initial members
+        /// cluster. Use the same value on all initial members. A node that restarts without it
+        /// ignores --wait-for-voters
         #[arg(value_name = "N")]
         token_floor: Option<u64>;
         /// Override a member's addresses after too many members moved at once; repeat for each.
@@ -196,6 +197,21 @@ settings! {
         /// Maximum election timeout [default: 1000]
         #[arg(value_name = "MS")]
         election_max_ms: Option<u64>;
+        /// Replace a leader that sends nothing and responds to no new connection for this long; at
+        /// least two heartbeats, or 0 to disable [default: election-max-ms with wan, otherwise 0]
+        #[arg(value_name = "MS")]
+        silent_leader_timeout_ms: Option<u64>;
+        /// Wait for the election timeout even if the leader's port refuses connections, as it does
+        /// while a sidecar restarts
+        #[arg(
+            value_name = "BOOL",
+            num_args = 0..=1,
+            require_equals = true,
+            default_missing_value = "true",
+            value_parser = input::switch
+        )]
+        #[serde(deserialize_with = "switch_in_file")]
+        ignore_refused_connections: Option<bool> = false;
         /// Request timeout, excluding any wait
         #[arg(value_name = "MS")]
         request_timeout_ms: Option<u64> = millis(network().request_timeout);
