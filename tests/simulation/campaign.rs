@@ -181,7 +181,8 @@ impl Sum {
             println!("wrong: {again}");
         }
         // Each such run fails by itself if it has tested too little.
-        if variant.gray || variant.script.is_some() || variant.quorum_loss || variant.founders {
+        let Variant { gray, script, quorum_loss, failover, founders, .. } = variant;
+        if gray || script.is_some() || quorum_loss || failover || founders {
             return u8::from(!self.failed.is_empty());
         }
         let distant = self.seen.get("runs with distant regions").copied().unwrap_or(0);

@@ -10,6 +10,7 @@
 //! starve a host nor limit a bandwidth.
 
 pub(crate) mod actions;
+pub(crate) mod failover;
 pub(crate) mod founders;
 mod host;
 pub(crate) mod liveness;

@@ -10,6 +10,7 @@
 //!     tests/simulate --liveness             # demands service under sequences of faults: see `gray::liveness`
 //!     tests/simulate --actions              # performs what the cluster approves: see `gray::actions`
 //!     tests/simulate --quorum-loss          # times the return of service: see `gray::quorum_loss`
+//!     tests/simulate --failover             # times failovers, and counts needless ones: see `gray::failover`
 //!     tests/simulate --outages              # keeps a lease while nothing commits: see `gray::outages`
 //!     tests/simulate --founders             # starts a second cluster with the same ID: see `gray::founders`
 //!     tests/simulate --locks                # checks locks and semaphores: see `gray::locks`
@@ -141,6 +142,12 @@ struct Variant {
     /// Takes the majority from the leader, and demands a commit within a bound.
     #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
     quorum_loss: bool,
+    /// Kills the leader, or only seems to, and demands service within a bound.
+    #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
+    failover: bool,
+    /// Plays this scenario with every seed, instead of each in turn.
+    #[arg(long, requires = "failover")]
+    scenario: Option<gray::failover::Scenario>,
     /// Stops all commits for a while, and demands that only a dead holder loses its lease.
     #[arg(long, conflicts_with_all = ["regions", "service", "locks", "founders"])]
     outages: bool,
@@ -170,6 +177,9 @@ impl Variant {
         args.extend(script.map(|script| format!("--script={}", script.get_name())));
         args.extend(self.actions.then(|| "--actions".to_owned()));
         args.extend(self.quorum_loss.then(|| "--quorum-loss".to_owned()));
+        args.extend(self.failover.then(|| "--failover".to_owned()));
+        let scenario = self.scenario.and_then(|scenario| scenario.to_possible_value());
+        args.extend(scenario.map(|scenario| format!("--scenario={}", scenario.get_name())));
         args.extend(self.outages.then(|| "--outages".to_owned()));
         args.extend(self.locks.then(|| "--locks".to_owned()));
         args.extend(self.founders.then(|| "--founders".to_owned()));
@@ -221,6 +231,7 @@ fn main() -> ExitCode {
         Variant { liveness: true, .. } => gray::liveness::run,
         Variant { actions: true, .. } => gray::actions::run,
         Variant { quorum_loss: true, .. } => gray::quorum_loss::run,
+        Variant { failover: true, .. } => gray::failover::run,
         Variant { outages: true, .. } => gray::outages::run,
         Variant { locks: true, .. } => gray::locks::run,
         Variant { founders: true, .. } => gray::founders::run,

@@ -5,7 +5,7 @@
 //! only the timing.
 
 mod faults;
-mod load;
+pub(super) mod load;
 mod no_collapse;
 mod recovery;
 

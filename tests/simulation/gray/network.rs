@@ -2,6 +2,7 @@
 //! they go on while a host gets no CPU. Clients are next to every node, and their links have no faults.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +39,15 @@ pub(super) enum LinkFault {
     MaxPacket(usize),
 }
 
+/// Why a dial fails although its node runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// From a firewall that rejects, or from a sidecar that is down.
+    Refusal,
+    /// As the TLS library reports it.
+    FailedHandshake,
+}
+
 /// Clones share their state.
 #[derive(Clone, Default)]
 pub(super) struct Network {
@@ -51,6 +61,14 @@ pub(super) struct Network {
 struct Wires {
     now: Duration,
     distance: Duration,
+    /// Replaces `distance` for these directions.
+    distances: BTreeMap<Direction, Duration>,
+    /// Each packet takes up to this much longer.
+    jitter: Duration,
+    /// By the direction of a dial.
+    obstacles: BTreeMap<Direction, Obstacle>,
+    /// A proxy accepts the connections to a node that is down, and closes them.
+    has_proxies: bool,
     faults: Vec<(u64, LinkFault)>,
     /// Packets in these directions never arrive.
     cut: Vec<Direction>,
@@ -83,12 +101,36 @@ impl Network {
         network
     }
 
+    /// Sets the delay of both directions between two nodes.
+    pub(super) fn set_distance(&self, one: u64, other: u64, distance: Duration) {
+        self.wires.lock().distances.extend([((one, other), distance), ((other, one), distance)]);
+    }
+
+    pub(super) fn set_jitter(&self, jitter: Duration) {
+        self.wires.lock().jitter = jitter;
+    }
+
+    /// Ends the connections of these links, and fails the dials in exactly these directions.
+    pub(super) fn obstruct(&self, links: &[Direction], obstacle: Obstacle) {
+        self.wires.lock().obstacles = links.iter().map(|link| (*link, obstacle)).collect();
+        let is_hit = |flows: &[Flow; 2]| flows.iter().any(|flow| links.contains(&flow.direction));
+        self.connections.lock().retain(|flows| !is_hit(flows));
+    }
+
+    pub(super) fn add_proxies(&self) {
+        self.wires.lock().has_proxies = true;
+    }
+
     pub(super) fn set_faults(&self, faults: Vec<(u64, LinkFault)>) {
         self.wires.lock().faults = faults;
     }
 
     pub(super) fn cut(&self, one: u64, other: u64) {
         self.wires.lock().cut.extend([(one, other), (other, one)]);
+    }
+
+    pub(super) fn cut_direction(&self, from: u64, to: u64) {
+        self.wires.lock().cut.push((from, to));
     }
 
     pub(super) fn restore_cut_links(&self) {
@@ -134,7 +176,10 @@ impl Wires {
                 LinkFault::Resetting(_) | LinkFault::MaxPacket(_) => {}
             }
         }
-        [delay + self.distance, next_send]
+        if !self.jitter.is_zero() {
+            delay += self.jitter.mul_f64(rand::random());
+        }
+        [delay + *self.distances.get(&(from, to)).unwrap_or(&self.distance), next_send]
     }
 
     fn drops(&self, (from, to): Direction, bytes: usize) -> bool {
@@ -218,7 +263,18 @@ impl Dialler for Interface {
                 let [delay, _] = network.wires.lock().send(direction, 0, RETRANSMIT_SYN);
                 sleep(delay).await;
             }
-            let there = network.ports.dial(&address(to)).await?;
+            match network.wires.lock().obstacles.get(&out) {
+                Some(Obstacle::Refusal) => return Err(ErrorKind::ConnectionRefused.into()),
+                Some(Obstacle::FailedHandshake) => return Err(ErrorKind::InvalidData.into()),
+                None => {}
+            }
+            let there = match network.ports.dial(&address(to)).await {
+                Err(_) if network.wires.lock().has_proxies => {
+                    let (read, write) = split(duplex(1).0);
+                    Socket::new(read, write)
+                }
+                dialled => dialled?,
+            };
             let ends: [_; 2] = duplex(SEND_BUFFER).into();
             let [near, far] = ends.map(split).map(|(read, write)| Socket::new(read, write));
             let opened = network.wires.lock().now;

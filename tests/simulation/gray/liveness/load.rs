@@ -37,7 +37,7 @@ pub(super) enum Work {
 }
 
 /// A client of one node. It reconnects, but never retries.
-pub(super) struct Caller {
+pub(in crate::gray) struct Caller {
     ports: Arc<Memory>,
     pub(super) node: u64,
     scope: &'static str,
@@ -46,7 +46,7 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    pub(super) fn new(ports: &Arc<Memory>, node: u64, scope: &'static str) -> Self {
+    pub(in crate::gray) fn new(ports: &Arc<Memory>, node: u64, scope: &'static str) -> Self {
         let ports = Arc::clone(ports);
         Self { ports, node, scope, connection: Mutex::default(), keys: AtomicU64::new(0) }
     }
@@ -63,7 +63,7 @@ impl Caller {
     }
 
     /// A lost connection is an unknown outcome.
-    async fn ask(&self, ask: Ask) -> Result<Reply, Refusal> {
+    pub(in crate::gray) async fn ask(&self, ask: Ask) -> Result<Reply, Refusal> {
         let connection = self.connection().await.ok_or(Refusal::NoLeader)?;
         connection.call(ask, ms(10_000), false).await.map_err(|_| Refusal::OutcomeUnknown)?.reply
     }
@@ -80,7 +80,7 @@ impl Caller {
     }
 
     /// Acquires a new record, and returns its heartbeat.
-    pub(super) async fn lease(&self) -> Result<Extend, Refusal> {
+    pub(in crate::gray) async fn lease(&self) -> Result<Extend, Refusal> {
         let command = self.new_acquire();
         let name = command.names()[0].clone();
         match self.command(command).await? {
