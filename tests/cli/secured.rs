@@ -561,14 +561,30 @@ fn new_certificates_that_do_not_fit_are_refused_and_the_old_ones_stay() {
 /// What a node logs that drops a CA too early.
 const DISTRUSTS: &str = "lacks the CA of the previous certificate";
 
+/// The root CA and the intermediate CA of an organization.
+const OWN_CA: &str = r#"
+key="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc"
+ca="-addext basicConstraints=critical,CA:TRUE -addext keyUsage=critical,keyCertSign,cRLSign"
+openssl req -x509 $key $ca -subj "/CN=Example Root" -days 3650 -keyout root.key -out root.crt
+openssl req -x509 $key $ca -subj "/CN=Example Issuing" -days 1825 \
+  -CA root.crt -CAkey root.key -keyout issuing.key -out issuing.crt
+"#;
+
+/// OpenSSL accepts the certificate of node 1 for both of its purposes.
+const VERIFY: &str = "
+for purpose in sslserver sslclient; do
+  openssl verify -CAfile cluster/ca.crt -untrusted cluster/node-1/node.crt \\
+    -purpose $purpose -verify_ip 10.0.0.1 cluster/node-1/node.crt
+done
+";
+
 /// The example cluster, with the certificates of the page on your own CA.
 fn with_own_ca() -> Machines {
     let (machines, page) = (Machines::new(), document("own-ca.md"));
     let example = &example_cluster()[0];
     let (init, start) = example.split_at(example.find("for n in").unwrap());
     let sign = blocks(&page, "## With OpenSSL").concat();
-    let verify = blocks(&page, "## The check").concat();
-    machines.run(&format!("{init}{sign}{verify}{start}"));
+    machines.run(&format!("{init}{OWN_CA}{sign}{VERIFY}{start}"));
     machines.wait_for_leader();
     machines.run(&format!("{}tenure cluster status", access()));
     machines

@@ -99,7 +99,7 @@ def rehearse(operator):
 def test_fail_over_without_fencing_and_move_back(operator):
     deploy(operator, NEW)
     install(operator, NEW, [STANDBY])
-    operator.run(*blocks("standby.md", "Add a standby"))
+    operator.run(*blocks("members.md", "Add a node"))
     operator.profile += f"TENURE_ENDPOINTS+=,10.0.0.3:7701,{STANDBY}:7701\n"
     operator.until(f"curl --fail --cacert cluster/ca.crt https://{STANDBY}:7601/readyz")
     rehearse(operator)

@@ -107,7 +107,7 @@ fn a_running_client_follows_a_failover_to_the_standby_and_the_move_back() {
     // The leader wants one more voter, and must not take the standby.
     machines.run(&format!("export TENURE_VOTERS=4\n{}", example_cluster()[0]));
     machines.wait_for_leader();
-    at_second_site(&blocks(&page, "## Add a standby")[0]);
+    at_second_site(&blocks(&document("members.md"), "## Add a node")[0]);
     await_members(&machines, 4, 4);
 
     let _context = runtime.enter();

@@ -57,6 +57,7 @@ final class ManualTest {
 
   @Test
   void theMigrationCreatesTheReceiptTable() throws IOException {
-    assertThat(Files.readString(PAGE)).contains(Receipts.schema("postgresql"));
+    Path linked = PAGE.resolveSibling("../internals/receipts.md");
+    assertThat(Files.readString(linked)).contains(Receipts.schema("postgresql"));
   }
 }
