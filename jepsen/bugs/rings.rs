@@ -61,7 +61,7 @@ const fn simulated(test: &'static str) -> Ring {
 }
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 81] = [
+pub(crate) const BUGS: [Bug; 82] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -542,6 +542,11 @@ pub(crate) const BUGS: [Bug; 81] = [
         number: 81,
         name: "time-runs-in-outage",
         rings: &[simulated("only_a_dead_holder_loses_its_lease_in_an_outage")],
+    },
+    Bug {
+        number: 82,
+        name: "follower-deposes-alone",
+        rings: &[simulated("one_follower_deposes_no_live_leader")],
     },
 ];
 

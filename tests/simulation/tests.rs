@@ -130,6 +130,11 @@ fn a_lost_leader_is_replaced_in_time_and_a_live_one_stays() {
 }
 
 #[test]
+fn one_follower_deposes_no_live_leader() {
+    are_right(&["--failover", "--scenario", "firewall-lan", "--from", "0", "--seeds", "3"]);
+}
+
+#[test]
 fn a_second_founder_grants_nothing_and_is_reported() {
     are_right(&["--founders", "--from", "0", "--seeds", "4"]);
 }
