@@ -328,3 +328,63 @@ fn a_failure_of_the_run_itself_is_no_verdict_on_the_service() {
     let output = tenure(&["chaos", "--", "true"]).env("TMPDIR", "/no/such/folder").output();
     assert_eq!(output.unwrap().status.code(), Some(2));
 }
+
+#[test]
+fn a_service_that_never_sends_a_duplicate_is_not_tested_unless_it_only_holds_locks() {
+    let run = |flags| one_effect(flags, "$TENURE_TOKEN");
+    let contended_lock = r#"{ "$0" acquire l k; "$0" acquire l k; "$0" release l k --token 1; }"#;
+    std::thread::scope(|threads| {
+        for (script, wanted) in [
+            (run(""), "not tested"),
+            (format!("{}; {contended_lock} >&2", run("")), "not tested"),
+            (format!("{0}; {0}", run("")), "valid"),
+            (run("--lock-only"), "valid"),
+        ] {
+            threads.spawn(move || {
+                // The first fault comes within two seconds.
+                let verdict = verdict_on(&format!("{script}; sleep 3"));
+                assert_eq!(verdict["verdict"], wanted, "{script}: {verdict}");
+                let is_named = verdict["not_tested"].to_string().contains("no duplicate");
+                assert_eq!(is_named, wanted != "valid", "{verdict}");
+            });
+        }
+    });
+}
+
+#[test]
+fn records_that_never_finished_are_listed_and_two_kinds_of_effect_are_explained() {
+    let script = format!(
+        r#"exec >/dev/null; {}; line=$(cat effects); echo "$line" >>effects
+        "$0" acquire s held; "$0" run --scope s --key failed -- false
+        "$0" run --scope locks --key k --lock-only -- true"#,
+        one_effect("", "$TENURE_TOKEN")
+    );
+    let directory = tempfile::tempdir().unwrap();
+    let output = tenure(&["-o", "json", "chaos", "--seconds=1", "--faults=partition"])
+        .args(["--effects", "effects", "--", "sh", "-c", &script])
+        .arg(binary())
+        .current_dir(directory.path())
+        .stdout(Stdio::piped())
+        .output()
+        .unwrap();
+    let verdict: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let unfinished = json!([{"scope": "s", "key": "failed"}, {"scope": "s", "key": "held"}]);
+    assert_eq!((&verdict["unfinished"], &verdict["wrong"]), (&unfinished, &json!(1)));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.contains("dropped message: 2\n  s/failed\n  s/held\n"), "{stderr}");
+    assert!(stderr.contains("one kind of effect"), "{stderr}");
+}
+
+#[test]
+fn a_pause_that_meets_no_action_is_not_blamed_on_missing_duplicates() {
+    // The policy keeps the rival away, should the first pause come early enough to meet the action.
+    let finished = r#""$0" lease policy s manual
+        "$0" run --scope s --key k --lease 500ms -- true; sleep 4"#;
+    let overtaken = r#""$0" acquire s k --lease 500ms
+        until "$0" get s k | grep -q chaos-rival; do sleep 0.1; done"#;
+    for (script, words) in [(finished, "no pause outlasted"), (overtaken, "several times")] {
+        let script = format!("exec >/dev/null; {script}");
+        let verdict = verdict_with(&["--faults", "pause-app"], &script);
+        assert!(verdict["not_tested"][0].to_string().contains(words), "{verdict}");
+    }
+}

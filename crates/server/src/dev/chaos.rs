@@ -88,6 +88,8 @@ struct Ended {
     started: Instant,
     faults: Vec<faults::Entry>,
     lost_answers: u64,
+    /// How many leases the rival has taken from the paused service.
+    overtaken: usize,
     /// Whether the service has ended by itself, with another exit code than 0.
     has_failed: bool,
     exchanges: Vec<Exchange>,
@@ -176,7 +178,8 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
         has_finished = finishing => has_finished,
         never = &mut follow => match never {},
     };
-    let Faults { front, cluster, child, entries, mut exchanges, lost_answers, .. } = faults;
+    let Faults { front, cluster, child, entries, mut exchanges, lost_answers, overtaken, .. } =
+        faults;
     let has_succeeded = child.has_succeeded();
     let code = child.result(false).await.map_err(|error| Unusable(error.to_string()))?.code;
     // What it has left in the background is no failure of a service.
@@ -192,7 +195,17 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
     holders::assign_slots(&exchanges, effects.iter_mut().map(|written| &mut written.effect));
     let left = left(&client, &exchanges, &effects).await?;
     cluster.stop(std::future::pending()).await;
-    Ok(Ended { seed, started, faults: entries, lost_answers, has_failed, exchanges, effects, left })
+    Ok(Ended {
+        seed,
+        started,
+        faults: entries,
+        lost_answers,
+        overtaken,
+        has_failed,
+        exchanges,
+        effects,
+        left,
+    })
 }
 
 /// Starts three nodes and the ports before them, on free ports.

@@ -84,6 +84,8 @@ pub(super) struct Faults {
     pub(super) exchanges: Vec<Exchange>,
     /// How many requests were carried out, and had no answer.
     pub(super) lost_answers: u64,
+    /// How many leases the rival has taken from the paused service.
+    pub(super) overtaken: usize,
     rival: Client,
     schedule: Schedule<Fault>,
     started: Instant,
@@ -108,6 +110,7 @@ impl Faults {
             entries,
             exchanges,
             lost_answers: 0,
+            overtaken: 0,
             rival,
             schedule,
             started,
@@ -197,7 +200,9 @@ impl Faults {
         held.retain(|_, left| matches!(left, Left::InProgress { .. }));
         let names = held.keys().filter_map(|(scope, key)| Name::new(scope, key).ok());
         let taken = try_join_all(names.map(|name| rival::take_over(&self.rival, name))).await;
-        taken.map(drop).context("cannot take over the expired leases")
+        let taken = taken.context("cannot take over the expired leases")?;
+        self.overtaken += taken.into_iter().filter(|has_taken_over| *has_taken_over).count();
+        Ok(())
     }
 
     /// A node that runs: the leader for the first fault of a kind, and then two times in three.

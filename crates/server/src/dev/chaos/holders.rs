@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenure_checkers::effects::{Effect, Left, Name};
 use tenure_testing::{Exchange, Operation};
 
+use super::rival;
+
 /// The tokens that the service has sent or heard, each with its record.
 pub(super) fn held(exchanges: &[Exchange]) -> BTreeSet<(Name, u64)> {
     let mut held = BTreeSet::new();
@@ -43,6 +45,38 @@ pub(super) fn locks(exchanges: &[Exchange]) -> BTreeSet<Name> {
         locks.remove(&(one.scope.clone(), one.key.clone()));
     }
     locks
+}
+
+/// The service's acquires for actions that are to run once. A failed action is released like a lock,
+/// so a record counts as a lock only if nothing in its scope is completed.
+fn acquires_of_jobs(exchanges: &[Exchange]) -> impl Iterator<Item = &Exchange> {
+    let own = || exchanges.iter().filter(|one| !rival::has_sent(one));
+    let scopes = |operation| -> BTreeSet<&String> {
+        own().filter(|one| one.operation == operation).map(|one| &one.scope).collect()
+    };
+    let (released, completed) = (scopes(Operation::Release), scopes(Operation::Complete));
+    let is_job = move |scope| completed.contains(scope) || !released.contains(scope);
+    own().filter(move |one| one.operation == Operation::Acquire && is_job(&one.scope))
+}
+
+/// Whether the service has jobs, and never got a replay or *in progress* for one. It may then make a
+/// new key for each attempt, so that each repeat looks like a first run.
+pub(super) fn lacks_duplicates(exchanges: &[Exchange]) -> bool {
+    let mut acquires = acquires_of_jobs(exchanges).peekable();
+    let is_duplicate = |one: &Exchange| {
+        one.heard.as_ref().is_some_and(|heard| ["replay", "in_progress"].contains(&&*heard.word))
+    };
+    acquires.peek().is_some() && !acquires.any(is_duplicate)
+}
+
+/// The jobs that the service has asked for, and that have no result in the end.
+pub(super) fn unfinished(exchanges: &[Exchange], left: &BTreeMap<Name, Left>) -> BTreeSet<Name> {
+    let completed = completed(exchanges);
+    let names = acquires_of_jobs(exchanges).map(|one| (one.scope.clone(), one.key.clone()));
+    let is_complete = |name: &Name| {
+        completed.contains_key(name) || matches!(left.get(name), Some(Left::Complete { .. }))
+    };
+    names.filter(|name| !is_complete(name)).collect()
 }
 
 /// Moves each effect of a semaphore's holder to the record of its slot, because a token fences only that.

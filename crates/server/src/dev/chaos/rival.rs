@@ -17,12 +17,14 @@ pub(super) fn has_sent(exchange: &Exchange) -> bool {
     exchange.holder.as_deref() == Some(HOLDER)
 }
 
-/// Does nothing unless the lease of this record has expired.
-pub(super) async fn take_over(client: &Client, name: Name) -> Result<(), CallError> {
+/// Does nothing unless the lease of this record has expired. Returns whether it has taken over.
+pub(super) async fn take_over(client: &Client, name: Name) -> Result<bool, CallError> {
     let holder = Holder::new(HOLDER).unwrap_or_default();
     let acquire = Command::Acquire(Acquire { holder, ..new_acquire(name.clone()) });
     let answer = client.command(acquire, Duration::ZERO).await?.answer;
-    let Answer::Acquired { token, took_over, resumed, .. } = answer else { return Ok(()) };
-    let end = if took_over.is_some() || resumed { Command::Abandon } else { Command::Release };
-    client.command(end(Release { name, token, not_after_ms: None }), Duration::ZERO).await.map(drop)
+    let Answer::Acquired { token, took_over, resumed, .. } = answer else { return Ok(false) };
+    let has_taken_over = took_over.is_some() || resumed;
+    let end = if has_taken_over { Command::Abandon } else { Command::Release };
+    client.command(end(Release { name, token, not_after_ms: None }), Duration::ZERO).await?;
+    Ok(has_taken_over)
 }

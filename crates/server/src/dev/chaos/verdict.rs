@@ -15,6 +15,8 @@ use crate::common::output::{self, Format, say};
 
 /// Stories that are printed. All have a page.
 const STORIES: usize = 3;
+/// Unfinished records that are printed. JSON has all.
+const UNFINISHED: usize = 10;
 
 /// What a run amounts to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +66,12 @@ pub(super) fn report(args: &Args, format: Format, ended: &Ended) -> anyhow::Resu
             TENURE_EFFECTS",
         );
     }
+    if holders::lacks_duplicates(&ended.exchanges) {
+        missing.push(
+            "no duplicate reached the cluster: CMD must deliver each key again after its action \
+             has finished, and use the same key for every attempt",
+        );
+    }
     if ended.faults.is_empty() {
         missing.push("there was no fault: CMD must keep working for --seconds");
     }
@@ -101,6 +109,12 @@ pub(super) fn report(args: &Args, format: Format, ended: &Ended) -> anyhow::Resu
             repeated.len()
         ));
     }
+    if wrong.iter().any(|(name, it)| matches!(cause(name, it), Some(Duplicate::SameToken(_)))) {
+        say("a run checks one kind of effect: if an action has several, such as a charge and a \
+             row, report only one of them");
+    }
+    let unfinished = holders::unfinished(&ended.exchanges, &ended.left);
+    say_unfinished(&unfinished);
     for why in &missing {
         say(format_args!("not tested: {why}"));
     }
@@ -113,15 +127,34 @@ pub(super) fn report(args: &Args, format: Format, ended: &Ended) -> anyhow::Resu
     if let (Format::Json, Value::Object(members)) = (format, &mut summary) {
         members.insert("findings".to_owned(), Value::Array(findings));
         members.insert("not_tested".to_owned(), json!(missing));
+        let names = unfinished.iter().map(|(scope, key)| json!({"scope": scope, "key": key}));
+        members.insert("unfinished".to_owned(), names.collect());
     }
     output::object(format, &summary.to_string())?;
     Ok(output::exit(verdict.exit()))
+}
+
+/// They do not change the verdict, because a service may stop in the middle of its load.
+fn say_unfinished(names: &BTreeSet<Name>) {
+    if names.is_empty() {
+        return;
+    }
+    let count = names.len();
+    say(format_args!("records that never finished, as after a dropped message: {count}"));
+    for (scope, key) in names.iter().take(UNFINISHED) {
+        say(format_args!("  {scope}/{}", key.replace(char::is_control, ", slot ")));
+    }
+    if count > UNFINISHED {
+        say(format_args!("  and {} more, which -o json lists", count - UNFINISHED));
+    }
 }
 
 /// How often something happened that a program has to survive.
 #[derive(Debug, Default)]
 struct Counts {
     steals: usize,
+    /// Takeovers by the rival, which are no steals of the service.
+    overtaken: usize,
     lost_answers: u64,
     fail_overs: usize,
 }
@@ -133,6 +166,7 @@ impl Counts {
         let terms: BTreeSet<u64> = heard().filter_map(|heard| heard.term).collect();
         Self {
             steals: heard().filter(|heard| heard.took_over).count(),
+            overtaken: ended.overtaken,
             lost_answers: ended.lost_answers,
             fail_overs: terms.len().saturating_sub(1),
         }
@@ -143,10 +177,13 @@ impl Counts {
         let has = |any: &[Fault]| any.iter().any(|fault| asked.contains(fault));
         let mut missing = Vec::new();
         if self.steals == 0 && has(&[Fault::PauseApp]) {
-            missing.push(
+            missing.push(if self.overtaken == 0 {
+                "no lease was taken over, because no pause outlasted the lease of a running \
+                 action: run longer, with longer actions and short leases"
+            } else {
                 "no lease was taken over: CMD must deliver each key several times, with short \
-                 leases",
-            );
+                 leases"
+            });
         }
         if self.lost_answers == 0 && has(&[Fault::LoseAnswer]) {
             missing.push("no response was lost: make CMD send more requests, or run longer");
