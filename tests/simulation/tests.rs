@@ -126,7 +126,7 @@ fn only_a_dead_holder_loses_its_lease_in_an_outage() {
 
 #[test]
 fn a_lost_leader_is_replaced_in_time_and_a_live_one_stays() {
-    are_right(&["--failover", "--from", "0", "--seeds", "24"]);
+    are_right(&["--failover", "--from", "0", "--seeds", "28"]);
 }
 
 #[test]

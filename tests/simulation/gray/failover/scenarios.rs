@@ -19,6 +19,8 @@ pub(crate) enum Scenario {
     KillWithoutRule,
     BlackHole,
     BlackHoleShortTimeout,
+    BlackHoleLan,
+    BlackHoleAuto,
     QuickRestart,
     BehindProxy,
     DuringRemoval,
@@ -33,6 +35,8 @@ pub(crate) enum Scenario {
     PauseLan,
     PauseAuto,
     PauseWan,
+    PauseWanShortTimeout,
+    PauseWanWithoutTimeout,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,6 +103,7 @@ impl Scenario {
         let five = |case| Case { voters: 5, ..case };
         let rough = |case| Case { is_rough: true, ..case };
         let without_rule = |case| Case { ignores_refusals: true, ..case };
+        let timeout = |limit, case| Case { silent_leader_timeout: Some(ms(limit)), ..case };
         let at_most = |max_elections, case| Case { max_elections, ..case };
         match self {
             Self::KillLan => case(Kill, Lan, 50),
@@ -110,9 +115,9 @@ impl Scenario {
             Self::KillWithLoss => rough(far(Kill, Wan, 12_000)),
             Self::KillWithoutRule => without_rule(case(Kill, Lan, 3500)),
             Self::BlackHole => far(BlackHole, Wan, 4500),
-            Self::BlackHoleShortTimeout => {
-                Case { silent_leader_timeout: Some(ms(800)), ..far(BlackHole, Wan, 2200) }
-            }
+            Self::BlackHoleShortTimeout => timeout(800, far(BlackHole, Wan, 2200)),
+            Self::BlackHoleLan => case(BlackHole, Lan, 4000),
+            Self::BlackHoleAuto => far(BlackHole, Auto, 8000),
             Self::QuickRestart => case(QuickRestart, Lan, 3500),
             Self::BehindProxy => case(KillBehindProxy, Lan, 3500),
             Self::DuringRemoval => five(case(KillDuringRemoval, Lan, 3500)),
@@ -129,6 +134,8 @@ impl Scenario {
             Self::PauseLan => rough(case(Pause, Lan, 8000)),
             Self::PauseAuto => rough(case(Pause, Auto, 12_000)),
             Self::PauseWan => rough(case(Pause, Wan, 15_000)),
+            Self::PauseWanShortTimeout => timeout(800, rough(case(Pause, Wan, 15_000))),
+            Self::PauseWanWithoutTimeout => timeout(0, rough(case(Pause, Wan, 15_000))),
         }
     }
 }
