@@ -73,7 +73,11 @@ impl Spans {
                 last.to_ms = last.to_ms.max(applied.clock_ms);
             }
             // No stamp confirms this stop. The leader may have been cut off and replaced.
-            [.., before, last] if before.term == last.term && last.to_ms < last.from_ms => {
+            [.., before, last]
+                if before.term == last.term
+                    && last.to_ms < last.from_ms
+                    && last.offset_ms - before.offset_ms >= JITTER_MS =>
+            {
                 earlier.pop();
             }
             _ => {}
@@ -85,23 +89,26 @@ impl Spans {
     fn note(&mut self, seen: Observation, before_term: Option<(u64, u64)>) -> bool {
         let Observation { term, clock_ms, since_ms, offset_ms } = seen;
         let has_changed = self.correct_late_messages(offset_ms);
+        let has_seen_beginning =
+            before_term.is_some_and(|(_, before_ms)| !self.may_have_stopped(before_ms, since_ms));
         let after_ms = match (self.own.last_mut().filter(|last| last.term == term), before_term) {
             (Some(last), _) if offset_ms - last.offset_ms < JITTER_MS => {
                 last.to_ms = last.to_ms.max(clock_ms);
                 return has_changed;
             }
             // The machine was suspended, which its own count does not show.
-            (Some(last), _) if since_ms < last.to_ms => clock_ms,
-            (Some(_), _) | (None, None) => since_ms,
+            (Some(last), _) if since_ms < last.to_ms => self.end_at(clock_ms, None),
+            (Some(_), _) | (None, None) => self.end_at(since_ms, None),
+            (None, Some((earlier_term, before_ms))) if has_seen_beginning => {
+                self.end_term(earlier_term, before_ms)
+            }
             (None, Some((earlier_term, before_ms))) => {
-                let has_seen_beginning = !self.may_have_stopped(before_ms, since_ms);
-                if has_seen_beginning || self.earlier.last().is_none_or(|last| last.term != term) {
-                    self.end_at(before_ms, Some(earlier_term));
+                if self.earlier.last().is_none_or(|last| last.term != term) {
+                    self.end_term(earlier_term, before_ms);
                 }
-                if has_seen_beginning { before_ms } else { since_ms }
+                self.end_at(since_ms, None)
             }
         };
-        self.end_at(after_ms, None);
         let (from_ms, to_ms) = (after_ms + 1, clock_ms.max(after_ms));
         self.own.push(Span { term, from_ms, to_ms, offset_ms });
         if self.earlier.len() + self.own.len() > SPANS {
@@ -132,15 +139,28 @@ impl Spans {
         self.cap_ms.is_some_and(|cap_ms| later_ms.saturating_sub(stamp_ms) >= cap_ms)
     }
 
-    /// Forgets the cluster times after `ms`, which a restore hands out again. `ms` is of `term`.
-    fn end_at(&mut self, ms: u64, term: Option<u64>) {
+    /// Notes that `ms` is the last stamp of `term`, and returns it.
+    fn end_term(&mut self, term: u64, ms: u64) -> u64 {
+        let next = self.earlier.iter().copied().find(|span| span.term == term && span.from_ms > ms);
+        self.end_at(ms, Some(term));
+        if let Some(next) = next.filter(|_| self.own.is_empty()) {
+            // It has no stamp, but it still limits the lags before it.
+            self.earlier.push(Span { from_ms: ms + 1, to_ms: ms, ..next });
+        }
+        ms
+    }
+
+    /// Forgets the cluster times after `ms`, which a restore hands out again, and returns `ms`. It is of
+    /// `term`.
+    fn end_at(&mut self, ms: u64, term: Option<u64>) -> u64 {
         self.earlier.retain(|span| span.from_ms <= ms);
         self.own.retain(|span| span.from_ms <= ms);
-        let Some(&last) = self.own.last().or(self.earlier.last()) else { return };
+        let Some(&last) = self.own.last().or(self.earlier.last()) else { return ms };
         let continues = Some(last.term) == term && !self.may_have_stopped(last.to_ms, ms);
         if let Some(last) = self.own.last_mut().or(self.earlier.last_mut()) {
             last.to_ms = if continues { ms } else { last.to_ms.min(ms) };
         }
+        ms
     }
 
     /// All spans by the wall clock, which showed `boot_ms` at boot.
@@ -345,6 +365,18 @@ mod tests {
         let mut spans = Spans::after(spans.all(0), applied, spans.cap_ms);
         spans.observe((3, 9000), None, 0);
         assert_eq!(lags(&spans).age_ms(9000, 4000), Some(5000));
+    }
+
+    #[test]
+    fn a_backup_has_dates_although_its_node_has_only_just_learned_the_time() {
+        let mut spans = Spans { cap_ms: Some(3000), ..Spans::default() };
+        let seen = Observation { term: 1, clock_ms: 5000, since_ms: 5010, offset_ms: 0 };
+        spans.note(seen, Some((0, 0)));
+        let applied = Applied { term: 1, clock_ms: 5000, ..Applied::default() };
+        let mut spans = Spans::after(spans.all(0), applied, spans.cap_ms);
+        spans.observe((2, 5100), Some((1, 5000)), HOUR);
+        let ages = [5000, 5500].map(|ms| lags(&spans).age_ms(6000, ms));
+        assert_eq!(ages, [Some(3_601_000), Some(500)]);
     }
 
     #[test]
