@@ -17,8 +17,8 @@ fn clock_ms(node: &str) -> u64 {
 
 fn complete(node: &str, key: &str) {
     let mut body = json!({ "scope": "s", "key": key });
-    body["token"] = http::post(node, "/v1/acquire", &body).body()["token"].clone();
-    assert_eq!(http::post(node, "/v1/complete", &body).status, 200);
+    body["token"] = http::post_with_retries(node, "/v1/acquire", &body).body()["token"].clone();
+    assert_eq!(http::post_with_retries(node, "/v1/complete", &body).status, 200);
 }
 
 /// The dry run of an erase of what was completed since `moment`.
@@ -43,7 +43,7 @@ fn backup_age_seconds(node: &str) -> f64 {
 /// Returns when each node has synced its log, and so all that it had noted before.
 fn sync_all(cluster: &Cluster) {
     let body = json!({ "scope": "sync", "key": "k" });
-    assert_eq!(http::post(&cluster.node(1).http, "/v1/acquire", &body).status, 200);
+    assert_eq!(http::post_with_retries(&cluster.node(1).http, "/v1/acquire", &body).status, 200);
     for node in cluster.nodes() {
         eventually("the node has applied the entry", READY_WITHIN, || {
             let read = http::get(&node.http, "/v1/scopes/sync/keys/k?consistency=stale");
@@ -85,6 +85,38 @@ fn the_expiry_of_a_credential_is_written_to_the_log() {
     eventually("the clock has passed the expiry", READY_WITHIN, || {
         (run(&["cluster", "status"])["clock_ms"].as_u64()? >= expires_ms).then_some(())
     });
+}
+
+#[test]
+fn a_surviving_disk_has_the_date_of_its_newest_entry_although_time_stood_still() {
+    let unix_seconds = |flags: &[&str]| {
+        let printed = std::process::Command::new("date").args(flags).arg("+%s").output().unwrap();
+        String::from_utf8(printed.stdout).unwrap().trim().parse::<i64>().unwrap()
+    };
+    let mut cluster = Cluster::with(3, &[("TENURE_IDLE_TICK_MS", "100")]);
+    let leader = cluster.leader();
+    let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    followers.into_iter().for_each(|id| cluster.pause(id));
+    let_pass(Instant::now() + 2 * OUTAGE);
+    let resumed = unix_seconds(&[]);
+    followers.into_iter().for_each(|id| cluster.resume(id));
+    let survivor = cluster.node(followers[0]).clone();
+    let later_ms = clock_ms(&survivor.http) + 2500;
+    let has_moved = || (clock_ms(&survivor.http) > later_ms).then_some(());
+    eventually("the clock moves", READY_WITHIN, has_moved);
+    cluster.kill(survivor.id);
+
+    let ended = output(&[
+        "-o",
+        "json",
+        "recover",
+        "inspect",
+        "--data-dir",
+        survivor.data_dir.to_str().unwrap(),
+    ]);
+    let seen: Value = serde_json::from_slice(&ended.stdout).unwrap();
+    let written = unix_seconds(&["-d", seen["last_entry_at"].as_str().unwrap()]);
+    assert!((resumed..=unix_seconds(&[]) + 1).contains(&written), "{seen}, resumed at {resumed}");
 }
 
 #[test]
