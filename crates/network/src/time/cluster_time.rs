@@ -159,10 +159,12 @@ impl State {
 
     /// Setbacks do not add up, or a cluster with slow commits would take every deadline for missed.
     fn note_setback(&mut self, old: Reading, new: Reading) {
-        if self.cap_ms.is_some()
-            && old.term != BOOTSTRAP
+        let Some(cap_ms) = self.cap_ms else { return };
+        // A follower keeps it until an election can have ended.
+        let kept = if self.anchor.is_some() { AFTERMATH } else { Duration::from_millis(cap_ms) };
+        if old.term != BOOTSTRAP
             && old.ms_at(new.at).saturating_sub(new.ms) > JITTER_MS
-            && self.setback.is_none_or(|last| !last.is_within(AFTERMATH, new.at))
+            && self.setback.is_none_or(|last| !last.is_within(kept, new.at))
         {
             self.setback = Some(Setback { uncapped: old, at: new.at });
         }
