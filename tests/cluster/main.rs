@@ -30,6 +30,7 @@ mod memory;
 mod moving;
 mod observe;
 mod once;
+mod outages;
 mod outcomes;
 mod oversized;
 mod policies;

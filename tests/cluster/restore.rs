@@ -18,6 +18,8 @@ use tenure_tests::{
     token_of, within,
 };
 
+use crate::outages::{freeze, ticking};
+
 const HOLD_MS: u64 = 60_000;
 
 async fn saved(cluster: &Cluster, id: u64) -> Vec<u8> {
@@ -88,6 +90,24 @@ async fn whichever_node_leads_a_restored_cluster_grants_nothing_until_the_hold_e
     assert!(matches!(replay.answer, Answer::Replay(_)), "{replay:?}");
     cluster.clocks.advance(Duration::from_millis(HOLD_MS));
     assert!(!is_held(&caller, "new").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_does_not_count_towards_the_hold() {
+    let mut cluster = ticking(Options { nodes: 1, ..Options::default() }).await;
+    let file = saved(&cluster, 1).await;
+    begin_again(&mut cluster, &file).await;
+    let caller = cluster.leader_caller().await;
+    freeze(&cluster, Duration::from_millis(2 * HOLD_MS)).await;
+    let mut seconds = 1;
+    while is_held(&caller, "new").await {
+        cluster.clocks.advance(Duration::from_secs(1));
+        let unknown = json!({ "scope": "test", "key": "tick", "token": 1 });
+        // Any entry moves the cap.
+        cluster.http(1).post("/v1/release", unknown).await.unwrap();
+        seconds += 1;
+    }
+    assert_eq!(seconds, HOLD_MS / 1000);
 }
 
 #[tokio::test(flavor = "multi_thread")]
