@@ -223,8 +223,8 @@ fn main() -> ExitCode {
     }
     std::panic::set_hook(Box::new(|panic| run::PANICS.lock().push(panic.to_string())));
     entropy::begin(seed);
-    // The variants choose their cases by remainders of the seed, so this must not be one.
-    machine::HAS_IDLE_TICKS.store(seed.count_ones() % 2 == 1, Ordering::Relaxed);
+    // In blocks, because some variants need twelve seeds in a row for all their cases.
+    machine::HAS_IDLE_TICKS.store(seed / 12 % 2 == 1, Ordering::Relaxed);
     // Random state that this thread already has does not depend on the seed: run in a new thread.
     let run = match args.variant {
         Variant { gray: true, .. } => gray::run,

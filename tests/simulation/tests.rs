@@ -45,6 +45,11 @@ fn some_seeds_are_right() {
 }
 
 #[test]
+fn some_seeds_with_idle_ticks_are_right() {
+    are_right(&["--from", "108", "--seeds", "3"]);
+}
+
+#[test]
 fn approved_actions_keep_the_cluster_serving() {
     are_right(&["--actions", "--from", "0", "--seeds", "12"]);
 }
