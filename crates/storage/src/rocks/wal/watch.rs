@@ -34,6 +34,8 @@ pub(crate) struct Watch {
     /// The inode with which each needed log file was first seen, by its number.
     inodes: BTreeMap<u64, u64>,
     newest: Option<Newest>,
+    /// The numbers of files that are named like log files, but are another program's.
+    foreign: BTreeSet<u64>,
 }
 
 impl LogWatch for Watch {
@@ -52,6 +54,9 @@ impl LogWatch for Watch {
             if error.to_string().contains(NO_SPACE) { LACKS_SPACE } else { NotSaved::Ever(error) }
         })?;
         self.check_other_files().map_err(NotSaved::Ever)?;
+        // The new file has a higher number than all of RocksDB's files before it.
+        let new = self.first_needed().map_err(NotSaved::Ever)?;
+        self.foreign.extend(self.inodes.split_off(&(new + 1)).into_keys());
         match self.look().map_err(NotSaved::Ever)? {
             Some(_) => Err(NotSaved::Yet("its new file was lost too")),
             None => self.unmark().map_err(NotSaved::Ever),
@@ -62,7 +67,8 @@ impl LogWatch for Watch {
 impl Watch {
     pub(in crate::rocks) fn new(rocks: Arc<Rocks>) -> io::Result<Self> {
         let dir = Dir::new(File::open(rocks.db.path())?)?;
-        let mut watch = Self { rocks, dir, inodes: BTreeMap::new(), newest: None };
+        let mut watch =
+            Self { rocks, dir, inodes: BTreeMap::new(), newest: None, foreign: BTreeSet::new() };
         watch.look()?;
         Ok(watch)
     }
@@ -71,8 +77,9 @@ impl Watch {
     fn look(&mut self) -> io::Result<Option<Loss>> {
         let (first, sequence) = (self.first_needed()?, self.rocks.db.latest_sequence_number());
         let listing = self.list()?;
-        for (name, inode) in &listing {
-            if let Some(number) = log_number(name) {
+        for (found, inode) in &listing {
+            let is_ours = |number: &u64| name(*number) == *found && !self.foreign.contains(number);
+            if let Some(number) = log_number(found).filter(is_ours) {
                 self.inodes.entry(number).or_insert(*inode);
             }
         }

@@ -147,6 +147,26 @@ fn an_older_file_with_the_vote_is_watched_too() {
 }
 
 #[test]
+fn files_of_other_programs_neither_prevent_a_save_nor_hide_a_loss() {
+    let mut log = Log::new();
+    fs::write(log.dir.join("2027.log"), "text").unwrap();
+    assert_eq!(log.watch.find_loss(), None);
+    let foreign = log.dir.join("20270102.log");
+    fs::write(&foreign, "text").unwrap();
+    assert_eq!(log.watch.find_loss(), None);
+    log.write(Family::Logs, "entry");
+    assert_eq!(log.watch.find_loss().unwrap().file, foreign);
+    log.save().unwrap();
+    log.write(Family::Logs, "entry");
+    assert_eq!(log.watch.find_loss(), None);
+
+    ["2027.log", "20270102.log"].iter().for_each(|it| fs::remove_file(log.dir.join(it)).unwrap());
+    assert_eq!(log.watch.find_loss(), None);
+    fs::write(log.newest(), "").unwrap();
+    assert!(log.watch.find_loss().is_some());
+}
+
+#[test]
 fn a_log_that_has_lost_other_files_cannot_be_saved() {
     for part in [".sst", CURRENT, "MANIFEST-"] {
         let mut log = Log::new();
