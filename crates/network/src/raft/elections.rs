@@ -80,10 +80,18 @@ impl Elections {
         *state = State { settled: term, is_yielding: state.is_yielding, ..State::default() };
     }
 
-    /// This node has granted a pre-vote.
-    pub(super) fn granted(&self, request: &VoteRequest<TypeConfig>) {
-        self.rivals.lock().granted(request);
-        self.candidate.send_replace(request.vote.leader_id.voted_for);
+    /// Notes a pre-vote that this node grants. False if it must refuse, because it stands itself.
+    pub(super) fn grant(&self, request: &VoteRequest<TypeConfig>) -> bool {
+        let grants = self.rivals.lock().grant(request);
+        if grants {
+            self.candidate.send_replace(request.vote.leader_id.voted_for);
+        }
+        grants
+    }
+
+    /// Whether this node stands, now that it has won the round of pre-votes that `began`.
+    pub(super) fn stand(&self, own: &VoteRequest<TypeConfig>, began: Instant) -> bool {
+        self.rivals.lock().stand(own, began)
     }
 
     /// Changes to the candidate of each pre-vote that this node grants.

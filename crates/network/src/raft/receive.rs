@@ -395,10 +395,9 @@ impl PeerService {
     async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<PeerAnswer, String> {
         let mut response = self.raft.pre_vote(request.clone()).await.map_err(text)?;
         let last_message = self.time.last_message();
-        response.vote_granted |= self.suspicion.grants(&request, &response, last_message);
-        if response.vote_granted {
-            self.elections.granted(&request);
-        }
+        let may_grant =
+            response.vote_granted || self.suspicion.grants(&request, &response, last_message);
+        response.vote_granted = may_grant && self.elections.grant(&request);
         Ok(PeerAnswer::Vote(response.into()))
     }
 

@@ -1,7 +1,8 @@
 //! Lets only one of two nodes stand if they ask for pre-votes at the same time.
 //!
 //! A node that has granted a pre-vote makes way for that rival for a while. If two rounds cross, each
-//! node gets the other's request before its own response, and only the higher rank stands.
+//! node gets the other's request before its own response, and only the higher rank stands. If a
+//! request is later than that, it finds a node that has decided to stand, and is refused.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -27,6 +28,8 @@ pub(super) struct Rivals {
     /// The maximum election timeout. A turn lasts half as long.
     timeout: Duration,
     latest: Option<Turn>,
+    /// The term for which this node has last decided to stand, and when. Raft knows that a moment later.
+    standing: Option<(u64, Instant)>,
 }
 
 /// A period in which this node makes way.
@@ -42,12 +45,15 @@ struct Turn {
 
 impl Rivals {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { timeout, latest: None }
+        Self { timeout, latest: None, standing: None }
     }
 
-    /// This node has granted a pre-vote.
-    pub(super) fn granted(&mut self, request: &VoteRequest<TypeConfig>) {
+    /// Notes a pre-vote that this node grants. False if it must refuse, because it stands itself.
+    pub(super) fn grant(&mut self, request: &VoteRequest<TypeConfig>) -> bool {
         let (term, best) = (request.vote.leader_id.term, rank(request));
+        if self.standing.is_some_and(|(own, at)| own == term && at.elapsed() < self.timeout / 2) {
+            return false;
+        }
         let turn = |number| Turn { term, number, began: Instant::now(), best };
         self.latest.take_if(|it| it.term < term || it.began.elapsed() > self.timeout * FORGET);
         self.latest = Some(match self.latest {
@@ -56,6 +62,16 @@ impl Rivals {
             Some(it) if it.term == term && it.number < MAX_TURNS => turn(it.number + 1),
             Some(it) => it,
         });
+        true
+    }
+
+    /// Decides to stand with a majority of pre-votes, unless rivals [go first](Self::go_first).
+    pub(super) fn stand(&mut self, own: &VoteRequest<TypeConfig>, began: Instant) -> bool {
+        let stands = !self.go_first(own, began);
+        if stands {
+            self.standing = Some((own.vote.leader_id.term, Instant::now()));
+        }
+        stands
     }
 
     /// Whether a rival got this node's pre-vote before its `own` round `began`, or a better one since.
@@ -88,7 +104,7 @@ mod tests {
 
     /// Whether node 1 makes way if it starts a round for `term` just after it has granted `rival`.
     async fn makes_way(rivals: &mut Rivals, rival: &VoteRequest<TypeConfig>, term: u64) -> bool {
-        rivals.granted(rival);
+        assert!(rivals.grant(rival));
         advance(MOMENT).await;
         rivals.go_first(&request(term, 1, 9), Instant::now())
     }
@@ -101,11 +117,20 @@ mod tests {
             advance(MOMENT).await;
             let gives_up = |own, rival| {
                 let mut rivals = Rivals::new(TIMEOUT);
-                rivals.granted(rival);
+                assert!(rivals.grant(rival));
                 rivals.go_first(own, began)
             };
             assert!(!gives_up(&winner, &loser) && gives_up(&loser, &winner));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_has_decided_to_stand_refuses_a_better_rival() {
+        let (mut rivals, better) = (Rivals::new(TIMEOUT), request(5, 2, 8));
+        assert!(rivals.stand(&request(5, 3, 7), Instant::now()));
+        assert!(!rivals.grant(&better));
+        advance(TIMEOUT / 2).await;
+        assert!(rivals.grant(&better), "Raft may have ignored the decision");
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tenure_storage::{Raft, Vote};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::is_from;
@@ -175,11 +175,12 @@ impl Watch {
         let last_log_id = self.raft.data_metrics().borrow_watched().last_log;
         let voters = members.voter_ids().filter(|id| ![own, leader].contains(id));
         let voters = voters.filter_map(|id| Some((id, members.get_node(&id)?.clone())));
+        let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, own), last_log_id);
+        let (elections, began) = (&self.dialler.elections, Instant::now());
         let mut responses = FuturesUnordered::new();
         for (id, member) in Vec::from_iter(voters) {
             let mut peer = Network(self.dialler.clone()).new_client(id, &member).await;
-            let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, own), last_log_id);
-            let option = RPCOption::new(self.election_min);
+            let (request, option) = (request.clone(), RPCOption::new(self.election_min));
             responses.push(async move { (id, peer.pre_vote(request, option).await) });
         }
         let mut granted = BTreeSet::from([own]);
@@ -188,7 +189,7 @@ impl Watch {
             granted.extend(response.is_ok_and(|response| response.vote_granted).then_some(id));
             let is_majority = |set: &BTreeSet<u64>| (set & &granted).len() * 2 > set.len();
             let has_won = members.get_joint_config().iter().all(is_majority);
-            if has_won && !*has_stood && self.may_stand(vote) {
+            if has_won && !*has_stood && self.may_stand(vote) && elections.stand(&request, began) {
                 *has_stood = true;
                 // Raft ignores this once its vote has changed.
                 let transfer = TransferLeaderRequest::new(vote, own, None);
