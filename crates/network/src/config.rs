@@ -220,6 +220,15 @@ impl Config {
         has_cap.then(|| policy.idle_tick.saturating_add(self.election_max))
     }
 
+    /// The time after a leader's last message in which its followers elect another one.
+    pub(crate) fn time_to_elect(&self) -> Duration {
+        match self.profile {
+            Profile::Lan | Profile::Wan => self.election_max * 2,
+            // A follower waits for up to two timeouts, and looks at the time only with each heartbeat.
+            Profile::Auto => self.longest_election() * 5 / 2,
+        }
+    }
+
     /// The configuration of openraft.
     pub(crate) fn raft(&self, cluster_id: &str) -> openraft::Config {
         openraft::Config {

@@ -139,7 +139,7 @@ impl Core {
             streams: Arc::default(),
             elections: Arc::new(Elections::new(log.clone(), config.election_max)),
             suspicion: Arc::default(),
-            quiet: Arc::new(Quiet::new(config.election_max, config.longest_election() * 2)),
+            quiet: Arc::new(Quiet::new(config.election_max, config.time_to_elect())),
             waiters: Arc::clone(&waiters),
         };
         let raft = start_raft(identity, &config, &dialler, &log, &state).await?;
