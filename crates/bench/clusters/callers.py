@@ -69,14 +69,16 @@ class Driver:
 
 
 @contextlib.contextmanager
-def started(command: list[str], near: Node) -> Iterator[Driver]:
+def started(command: list[str], *nodes: Node) -> Iterator[Driver]:
+    """A client of these nodes. With a single one, the client is in that node's region."""
     variables, pipe = os.environ | {"PYTHONPATH": f"{ROOT}/clients/python/src"}, subprocess.PIPE
     with contextlib.ExitStack() as running:
         process = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, env=variables)
         running.enter_context(process)
         running.callback(process.kill)
-        driver, addresses = Driver(process), {"http": [near.http], "rpc": [near.bound]}
-        driver.step("ok", do="client", region=near.region, **addresses).result(DEADLINE)
+        http, rpc = [node.http for node in nodes], [node.bound for node in nodes]
+        driver, region = Driver(process), {"region": nodes[0].region} if len(nodes) == 1 else {}
+        driver.step("ok", do="client", http=http, rpc=rpc, **region).result(DEADLINE)
         yield driver
 
 

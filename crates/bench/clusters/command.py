@@ -31,17 +31,18 @@ def positive(text: str) -> int:
 
 
 def parser_of(name: str, about: str, parts: Mapping[str, object]) -> argparse.ArgumentParser:
-    """A parser with --tenure and --parts. The docstring of a part is its help."""
+    """A parser with --tenure and --parts. A part is its help, or has that as its docstring."""
 
     def chosen(text: str) -> list[str]:
         if unknown := set(text.split(",")) - set(parts):
             raise argparse.ArgumentTypeError(f"{min(unknown)!r} is none of {', '.join(parts)}")
         return text.split(",")
 
+    helps = {key: part if isinstance(part, str) else part.__doc__ for key, part in parts.items()}
     parser = argparse.ArgumentParser(
         f"scripts/bench --{name}",
         description=about,
-        epilog="parts:\n" + "\n".join(f"  {key:16}{part.__doc__}" for key, part in parts.items()),
+        epilog="parts:\n" + "\n".join(f"  {key:16}{text}" for key, text in helps.items()),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--tenure", required=True, metavar="BIN", help="the binary of the nodes")

@@ -5,13 +5,14 @@ import contextlib
 import json
 import os
 import socket
+import ssl
 import subprocess
 import tempfile
 import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any, Self
 
@@ -60,6 +61,8 @@ class Node:
     timeout: float = 15
     disk_mb: int | None = None
     """The size of its disk, if it has one of its own."""
+    tls: ssl.SSLContext | None = None
+    headers: dict[str, str] = field(default_factory=dict)
     _thread: threading.local = field(default_factory=threading.local)
 
     @classmethod
@@ -71,10 +74,14 @@ class Node:
     def fetch(self, path: str, body: object = None) -> bytes:
         own = self._thread
         if time.monotonic() > getattr(own, "usable_until", 0):
-            own.client = HTTPConnection(self.http, timeout=self.timeout)
+            own.client = (
+                HTTPSConnection(self.http, timeout=self.timeout, context=self.tls)
+                if self.tls
+                else HTTPConnection(self.http, timeout=self.timeout)
+            )
         own.usable_until = 0
         method, data = ("GET", None) if body is None else ("POST", json.dumps(body).encode())
-        own.client.request(method, path, data)
+        own.client.request(method, path, data, self.headers)
         answer: bytes = own.client.getresponse().read()
         own.usable_until = time.monotonic() + IDLE
         return answer
