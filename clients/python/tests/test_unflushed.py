@@ -8,10 +8,10 @@ from typing import Any, Callable
 
 import fastapi
 import pytest
-from sqlalchemy import event, select, text
+from sqlalchemy import case, event, select, text
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
-from sqlalchemy.orm import Session, sessionmaker
+from sqlalchemy.orm import DeclarativeBase, Session, sessionmaker
 
 from cluster import PATIENCE
 from scripted import Node
@@ -168,6 +168,44 @@ async def test_a_flushed_write_outlives_a_discarded_change(shop: Shop) -> None:
     def handler(db: Session, _: Session) -> None:
         shop.once(action, db)
         expunge(db)
+
+    assert await shop.play(handler) == (["complete"], [1])
+
+
+async def test_a_commit_within_the_action_outlives_a_later_change(shop: Shop) -> None:
+    def action(db: Session) -> None:
+        shop.stored(db).value = 1
+
+    def handler(db: Session, _: Session) -> None:
+        shop.once(action, db)
+
+    assert await shop.play(handler) == (["complete"], [7])
+
+
+async def test_an_entity_that_is_added_again_after_a_rollback(shop: Shop) -> None:
+    def handler(db: Session, _: Session) -> None:
+        shop.once(db.add, order := Order(name=shop.name, value=1))
+        db.rollback()
+        db.add(order)
+        db.commit()
+
+    assert await shop.play(handler) == (["complete"], [1])
+
+
+async def test_an_entity_whose_discriminator_is_an_expression(shop: Shop) -> None:
+    class Base(DeclarativeBase):
+        pass
+
+    class Sized(Base):
+        __table__ = Order.__table__.to_metadata(Base.metadata)
+        __mapper_args__ = {  # noqa: RUF012 - SQLAlchemy's convention
+            "polymorphic_on": case((__table__.c.value > 9, "large"), else_="small"),
+            "polymorphic_identity": "small",
+        }
+
+    def handler(db: Session, _: Session) -> None:
+        shop.once(db.add, Sized(name=shop.name, value=1))
+        db.commit()
 
     assert await shop.play(handler) == (["complete"], [1])
 

@@ -33,7 +33,8 @@ class _Action:
     changes: Changes | None
     """None if the session has too many to compare."""
     transaction: SessionTransaction | None
-    has_written: bool
+    """None while its entities are discarded."""
+    has_written: bool = False
 
 
 class Unflushed:
@@ -55,14 +56,13 @@ class Unflushed:
         self._writes += is_write(sql)
 
     def _before_action(self) -> Join:
-        before = [(watched, _changes(watched.session)) for watched in self._sessions]
+        before = [(watched, watched.changes()) for watched in self._sessions]
         statements, writes = self._statements, self._writes
 
         def join(ledger: Ledger) -> None:
-            follows = [
-                watched.follow(ledger, earlier, has_written=self._writes > writes)
-                for watched, earlier in before
-            ]
+            # An action that has written depends on that write alone, which savepoints cover.
+            unsure = before if self._writes == writes else []
+            follows = [watched.follow(ledger, earlier) for watched, earlier in unsure]
             # Until its flush, no savepoint can undo an action that has sent nothing.
             is_sent = self._statements > statements or not any(follows)
             self._request.join(ledger, JOIN_STEP, is_sent=is_sent)
@@ -82,19 +82,24 @@ class _Session:
         self._request, self.session = request, session
         self.actions: list[_Action] = []
         self._unflushed: list[_Action] = []
-        self._has_committed = False
+        self._has_committed = self._has_too_many = False
         for name in ("after_flush", "after_commit", "after_transaction_end"):
             event.listen(session, name, getattr(self, name))
 
-    def follow(self, ledger: Ledger, earlier: Changes | None, *, has_written: bool) -> bool:
+    def changes(self) -> Changes | None:
+        """Even counting is linear, so too many stay too many until a flush or a rollback."""
+        changes = None if self._has_too_many else _changes(self.session)
+        self._has_too_many = changes is None
+        return changes
+
+    def follow(self, ledger: Ledger, earlier: Changes | None) -> bool:
         """Returns whether the action that has just returned has left changes here."""
-        changes = _changes(self.session)
+        changes = self.changes()
         if changes is not None and earlier is not None:
             changes = {key: value for key, value in changes.items() if key not in earlier}
         if changes == {}:
             return False
-        innermost = self.session.get_nested_transaction() or self.session.get_transaction()
-        action = _Action(ledger, changes, innermost, has_written)
+        action = _Action(ledger, changes, _innermost(self.session))
         self.actions.append(action)
         self._unflushed.append(action)
         return True
@@ -105,6 +110,7 @@ class _Session:
         for action in actions:
             if action.changes is None or any(key[0] in flushed for key in action.changes):
                 action.has_written = True
+                action.transaction = action.transaction or _innermost(session)
                 self._request.note_sent(action.ledger)
             else:
                 self._unflushed.append(action)
@@ -114,13 +120,22 @@ class _Session:
 
     def after_transaction_end(self, _: Session, ended: SessionTransaction) -> None:
         has_committed, self._has_committed = self._has_committed, False
+        self._has_too_many = False
         for action in self.actions:
-            if action.transaction is ended:
-                is_kept = has_committed and action.has_written
-                action.transaction = ended.parent if is_kept else None
-                if not is_kept:
-                    action.ledger.settle(JOIN_STEP, False)
-        self.actions = [it for it in self.actions if it.transaction is not None]
+            if action.transaction is not ended:
+                continue
+            action.transaction = ended.parent if has_committed and action.has_written else None
+            if not action.has_written:
+                # The handler may add the same entities again, as after a unique violation.
+                changes = action.changes or {}
+                action.changes = {key: it for key, it in changes.items() if key[1] == "add"}
+            elif not has_committed:
+                action.ledger.settle(JOIN_STEP, False)
+        self.actions = [it for it in self.actions if it.transaction or not it.has_written]
+
+
+def _innermost(session: Session) -> SessionTransaction | None:
+    return session.get_nested_transaction() or session.get_transaction()
 
 
 def _entities(session: Session) -> list[object]:
@@ -136,9 +151,10 @@ def _changes(session: Session) -> Changes | None:
     changes |= {(id(it), "delete", 0): it for it in session.deleted}
     for entity in entities:
         state: InstanceState[object] = inspect(entity, raiseerr=True)
-        for attribute in (*state.mapper.column_attrs, *state.mapper.relationships):
-            history = state.attrs[attribute.key].history
+        # Some mapped attributes have no history, such as a discriminator that is an expression.
+        for key in set(state.attrs.keys()) - state.unmodified:
+            history = state.attrs[key].history
             for sign, values in (("+", history.added), ("-", history.deleted)):
                 for value in values:
-                    changes[id(entity), sign + attribute.key, id(value)] = entity, value
+                    changes[id(entity), sign + key, id(value)] = entity, value
     return changes
