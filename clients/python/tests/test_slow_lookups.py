@@ -16,7 +16,7 @@ import pytest
 
 from cluster import PATIENCE
 from tenure import Absent, AsyncClient, Client, testing
-from tenure._internal.call import dns
+from tenure._internal.call import dns, unpatched
 from test_receipts import lease
 from test_timeouts import KINDS
 
@@ -157,7 +157,9 @@ def test_a_name_gets_a_lookup_every_two_seconds_up_to_three(resolver: Resolver) 
         assert (resolver.must_wait(at), len(resolver.started)) == (True, count)
 
 
-def test_all_names_share_two_extra_lookups(resolver: Resolver) -> None:
+def test_under_gevent_all_names_share_two_extra_lookups(
+    resolver: Resolver, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def look_up_five(at: float) -> int:
         resolver.now = at
         for number in range(5):
@@ -165,10 +167,14 @@ def test_all_names_share_two_extra_lookups(resolver: Resolver) -> None:
                 assert wait.next_pause()
         return len(resolver.started)
 
+    monkeypatch.setattr(unpatched, "is_green", lambda: True)
     lookups = dns.Lookups(is_native=False)
     assert [look_up_five(at) for at in (0, 2, 4, 60)] == [5, 7, 7, 7]
     resolver.end(0, UNKNOWN)
     assert look_up_five(62) == 8
+    monkeypatch.setattr(unpatched, "is_green", lambda: False)
+    lookups = dns.Lookups(is_native=False)
+    assert [look_up_five(at) - 8 for at in (70, 72, 74, 76)] == [5, 10, 15, 15]
 
 
 def test_an_unawaited_result_serves_once_and_only_while_it_is_fresh(resolver: Resolver) -> None:

@@ -15,8 +15,8 @@ from tenure._internal.call import signal_mask, unpatched
 RETRY_SECONDS = 2.0
 """A lookup that has run for this long may be stuck, so another one starts."""
 EXTRA_LOOKUPS = 2
-"""The maximum number of such lookups over all names. Under gevent, they occupy a small pool of
-threads that the application's own lookups need too."""
+"""The maximum number of such lookups per name. Under gevent it applies to all names together,
+because they occupy a small pool of threads that the application's own lookups need too."""
 SPARE_SECONDS = 5.0
 """For how long a result that nobody awaited can serve the next dial."""
 
@@ -60,7 +60,9 @@ class _Name:
         with self._lookups.lock:
             new, running = Lookup(), self.running.copy()
             has_recent = any(new.began - it.began < RETRY_SECONDS for it in running)
-            if has_recent or (running and self._lookups.extra() >= EXTRA_LOOKUPS):
+            shares_pool = unpatched.is_green() and not self._is_native
+            extra = self._lookups.extra() if shares_pool else len(running) - 1
+            if has_recent or (running and extra >= EXTRA_LOOKUPS):
                 return running
             self.running.add(new)
         avoids_greenlets = self._is_native and unpatched.is_green()
