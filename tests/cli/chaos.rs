@@ -352,6 +352,20 @@ fn a_service_that_never_sends_a_duplicate_is_not_tested_unless_it_only_holds_loc
 }
 
 #[test]
+fn a_takeover_is_a_duplicate_only_if_the_service_has_used_the_earlier_token() {
+    for (between, is_duplicate) in [("true", false), (r#""$0" extend s k --token 99"#, true)] {
+        let script = format!(
+            r#"exec >/dev/null; "$0" acquire s k --lease 100ms; {between}
+            until "$0" get s k | grep -q 'lease_left_ms  *0 '; do sleep 0.1; done; "$0" acquire s k"#
+        );
+        let verdict = verdict_on(&script);
+        assert_ne!(verdict["steals"], 0, "{verdict}");
+        let is_missing = verdict["not_tested"].to_string().contains("no duplicate");
+        assert_eq!(is_missing, !is_duplicate, "{verdict}");
+    }
+}
+
+#[test]
 fn records_that_never_finished_are_listed_and_two_kinds_of_effect_are_explained() {
     let script = format!(
         r#"exec >/dev/null; {}; line=$(cat effects); echo "$line" >>effects

@@ -59,12 +59,21 @@ fn acquires_of_jobs(exchanges: &[Exchange]) -> impl Iterator<Item = &Exchange> {
     own().filter(move |one| one.operation == Operation::Acquire && is_job(&one.scope))
 }
 
-/// Whether the service has jobs, and never got a replay or *in progress* for one. It may then make a
-/// new key for each attempt, so that each repeat looks like a first run.
+/// Whether the service has jobs, but never got a replay or *in progress* for one, and never took over
+/// one that it had held. It may then make a new key for each attempt, so that each repeat looks like a
+/// first run.
 pub(super) fn lacks_duplicates(exchanges: &[Exchange]) -> bool {
     let mut acquires = acquires_of_jobs(exchanges).peekable();
+    // A resent acquire can take over from the rival too, but its sender has never used a token.
+    let was_held = |one: &Exchange| {
+        let earlier = exchanges.iter().filter(|it| it.from < one.from);
+        let mut earlier = earlier.filter(|it| it.scope == one.scope && it.key == one.key);
+        earlier.any(|it| matches!(it.operation, Operation::Extend | Operation::Complete))
+    };
     let is_duplicate = |one: &Exchange| {
-        one.heard.as_ref().is_some_and(|heard| ["replay", "in_progress"].contains(&&*heard.word))
+        one.heard.as_ref().is_some_and(|heard| {
+            ["replay", "in_progress"].contains(&&*heard.word) || heard.took_over && was_held(one)
+        })
     };
     acquires.peek().is_some() && !acquires.any(is_duplicate)
 }
