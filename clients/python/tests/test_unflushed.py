@@ -197,7 +197,7 @@ async def test_an_entity_whose_discriminator_is_an_expression(shop: Shop) -> Non
         pass
 
     class Sized(Base):
-        __table__ = Order.__table__.to_metadata(Base.metadata)
+        __table__ = Order.metadata.tables["orders"].to_metadata(Base.metadata)
         __mapper_args__ = {  # noqa: RUF012 - SQLAlchemy's convention
             "polymorphic_on": case((__table__.c.value > 9, "large"), else_="small"),
             "polymorphic_identity": "small",
