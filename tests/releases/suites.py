@@ -66,6 +66,7 @@ def prepare_frameworks(tree: Tree, _: list[str]) -> dict[str, str]:
         build(one, APPS, set(os.environ.get("TENURE_APPS", "").split(",")) - {""})
     suite = tree.folder / "tests/frameworks"
     shutil.copy(HERE / "deploy.py", suite / "test_libraries.py")
+    (suite / "callers/node_modules").symlink_to(ROOT / "tests/frameworks/callers/node_modules")
     # It has no application, and today's suite has it with today's manual.
     (suite / "test_one_address.py").unlink()
     return {"RELEASED_APPS": str(before.folder / APPS)}
