@@ -39,8 +39,7 @@ pub fn never_granted(events: &[Event]) -> Violations {
             // the grant. So the grant came after the margin, too.
             let late = starts.iter().skip_while(|(started, _)| *started <= ended + MARGIN);
             if late.clone().any(|(_, now_ms)| *now_ms < acquired_ms) {
-                let text =
-                    format!("{mark} was granted {} after it had disconnected", answer.event.key);
+                let text = format!("{mark} had hung up, and was granted {}", answer.event.key);
                 found.insert(mark.to_owned(), text);
             }
         }

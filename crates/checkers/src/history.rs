@@ -349,7 +349,7 @@ pub fn read(from: impl BufRead) -> io::Result<Vec<Event>> {
     let mut events = Vec::new();
     for (number, line) in from.lines().enumerate() {
         let wrong = || {
-            let what = format!("line {} is not a valid history entry", number + 1);
+            let what = format!("line {} is none of a history", number + 1);
             io::Error::new(io::ErrorKind::InvalidData, what)
         };
         let line: Value = serde_json::from_str(&line?).map_err(|_| wrong())?;
