@@ -132,6 +132,7 @@ const LAYERS: [(&str, &[&str]); 3] = [
             "receipts",
             "many",
             "consume",
+            "with_source",
             "builder",
             "blocking",
             "earlier_names",
