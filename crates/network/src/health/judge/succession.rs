@@ -9,6 +9,10 @@ use crate::health::{Assessment, Details, Fitness, Report, Verdict, prefer};
 /// The voter that takes over from an unhealthy leader, or `None` if the leader stays.
 pub(super) fn successor(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u64> {
     let leader = UnhealthyLeader::of(verdict, facts).filter(UnhealthyLeader::may_resign)?;
+    let mut topology = topology.clone();
+    for (id, _) in leader.better_voters().filter(|(_, voter)| leader.causes_lag_of(voter)) {
+        topology.unavailable.remove(&id);
+    }
     let candidates = leader
         .better_voters()
         .filter(|(id, voter)| leader.accepts(voter) && leader.transfer_helps(*id))
@@ -75,6 +79,16 @@ impl<'a> UnhealthyLeader<'a> {
         }
         voter.fitness() <= Fitness::OnProbation
             || (self.can_only_follow() && serves_slowly(voter, self.facts))
+            || self.causes_lag_of(voter)
+    }
+
+    /// A voter cannot catch up with a leader whose large packets do not pass. The transfer then fails,
+    /// but the resignation lets the followers elect one of them.
+    fn causes_lag_of(&self, voter: &Assessment) -> bool {
+        let voters = self.verdict.voter_ids();
+        voter.condition == Condition::Lagging
+            && self.condition == Condition::SlowNetwork
+            && self.facts.probed.cut_off(self.facts.leader, &voters, |_| true)
     }
 
     /// A leader that resigns for its failed links needs a successor whose probes pass. Any other one only

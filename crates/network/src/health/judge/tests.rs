@@ -167,6 +167,19 @@ fn a_slow_voter_is_the_last_resort_of_a_leader_that_can_only_follow() {
 }
 
 #[test]
+fn a_leader_resigns_to_voters_that_lag_only_if_its_large_packets_do_not_pass() {
+    for (members, passes, action) in [
+        ("net=1000, lag=9000, lag=9000", false, Some(Resign(2))),
+        ("net=1000, lag=9000, ok", false, Some(Resign(3))),
+        ("net=1000, lag=9000, lag=9000", true, None),
+    ] {
+        let mut cluster = Cluster::preferring(&[]);
+        cluster.facts.probed.0 = [((1, 2), passes), ((1, 3), passes), ((2, 3), true)].into();
+        assert_eq!(cluster.run(10, members).map(|it| it.1), action, "{members}: {passes}");
+    }
+}
+
+#[test]
 fn leadership_moves_only_to_a_voter_whose_probes_pass() {
     let (yes, no) = (Some(true), Some(false));
     // The links are 1-2, 1-3 and 2-3.
