@@ -170,9 +170,9 @@ impl Trial {
                 self.wait(ms(6000));
                 self.followers.retain(|id| *id != lowest);
                 self.kill();
-                self.run.until(SETTLE, |run| run.leader().is_some());
-                let has_won = self.run.leader() == Some(lowest);
-                self.wrong.extend(has_won.then(|| "the sick voter has won".to_owned()));
+                self.run.until(ms(500), |run| run.leader().is_some());
+                let has_won = self.run.leader().is_some_and(|winner| winner != lowest);
+                self.wrong.extend((!has_won).then(|| "the healthy voter has not won".to_owned()));
             }
             Fault::BlackHole => {
                 self.followers.iter().for_each(|id| network.cut(leader, *id));
