@@ -213,7 +213,7 @@ fn an_invalid_file_is_refused_with_each_line_and_no_secret() {
 }
 
 #[test]
-fn the_manual_declares_two_teams_and_one_resolves_its_own_lease() {
+fn the_manual_declares_three_teams_and_one_resolves_its_own_lease() {
     let page = include_str!("../../docs/operate/teams.md");
     let toml: Vec<_> =
         page.split("```toml\n").filter_map(|rest| rest.split("```").next()).collect();
@@ -229,14 +229,10 @@ fn the_manual_declares_two_teams_and_one_resolves_its_own_lease() {
         String::from_utf8(output.stdout).unwrap()
     };
     operator.write("teams.toml", toml[1]);
-    assert_eq!(run(commands[0]).matches(" create ").count(), 2 * 5);
+    assert_eq!(run(commands[0]).matches(" create ").count(), 2 * 7);
     let token = &operator.json("acquire payments/payouts 2026-12")["token"];
     operator.json(&format!("abandon payments/payouts 2026-12 --token {token}"));
-    let printed = run(r#"export TENURE_CREDENTIAL_FILE=payments.credential
-        tenure quota list
-        tenure list --scope-prefix payments/ --expired
-        token=$(tenure get payments/payouts 2026-12 | awk '$1 == "token" { print $2 }')
-        tenure lease complete payments/payouts 2026-12 --token "$token" --reason paid"#);
+    let printed = run(commands[1]);
     assert!(printed.contains("payments/*") && !printed.contains("mail/*"), "{printed}");
     assert_eq!(operator.json("get payments/payouts 2026-12")["state"], "complete");
 }
