@@ -238,11 +238,9 @@ impl Gate {
         let refusal = |record: &Arc<Record>| {
             let (acquire, until_ms) = (command.acquire()?, lease_until_ms(record)?);
             let now_ms = self.time.present()?.ms;
-            let takes_over = matches!(
-                judge_acquire(Some(record), now_ms, acquire),
-                AcquireVerdict::Grant(Some(_))
-            );
-            self.disk_full.refuse_takeover(until_ms, now_ms).filter(|_| takes_over)
+            let refusal = self.disk_full.refuse_takeover(until_ms, now_ms)?;
+            let verdict = judge_acquire(Some(record), now_ms, acquire);
+            matches!(verdict, AcquireVerdict::Grant(Some(_))).then_some(refusal)
         };
         records.iter().flatten().find_map(refusal).map_or(Ok(()), |it| Err(Undecided::Refused(it)))
     }
