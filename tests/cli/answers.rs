@@ -382,7 +382,7 @@ const STATUS: [&str; 14] = [
 
 #[test]
 fn every_node_shows_the_cluster_status_and_the_same_state_hash() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::steady();
     let leader = cluster.leader();
     let name = json!({ "scope": "s", "key": "k" });
     let first = http::post(&cluster.node(1).http, "/v1/acquire", &name).body();

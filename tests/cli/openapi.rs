@@ -207,7 +207,7 @@ fn all_references_can_be_resolved_and_all_examples_match_their_schemas() {
 
 #[test]
 fn the_answers_of_a_node_match_the_description() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::steady();
     let node = cluster.node(cluster.leader()).http.clone();
     let follower = cluster.node(cluster.follower()).http.clone();
     let description = Description::of(&node);

@@ -5,12 +5,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tenure_api::Refusal;
 use tenure_client::{CallError, Client, Config, Consistency, Obstacle, RefusalCause, Retry};
-use tenure_tests::{Cluster, End, Options, eventually, name};
+use tenure_tests::{Cluster, End, Options, eventually, name, steady};
 
 async fn cluster(nodes: u64) -> Cluster {
     let options = Options { nodes, ..Options::default() };
-    Cluster::start_with(options.with(|config| config.request_timeout = Duration::from_millis(300)))
-        .await
+    steady(options.with(|config| config.request_timeout = Duration::from_millis(300))).await
 }
 
 /// Reads a record from a node until it refuses with this cause.

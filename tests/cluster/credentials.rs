@@ -55,7 +55,7 @@ async fn valid<const N: usize>(cluster: &Cluster, texts: [&str; N]) -> [bool; N]
 async fn a_credential_lives_through_rotation_snapshot_and_restart_until_it_is_revoked() {
     let options = Options { secured: true, ..Options::default() };
     let options = options.with(|config| config.snapshot_entries = 50);
-    let mut cluster = Cluster::start_with(options).await;
+    let mut cluster = steady(options).await;
     let follower = cluster.followers().await[0];
     let leader = cluster.leader().await;
     let (admin, root) = issue(&cluster, leader, "", json!({ "role": "admin" })).await;

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use tenure_api::{View, ViewState};
 use tenure_client::{AcquireOutcome, Client, CompleteOutcome};
 use tenure_state_machine::{Acquire, At, Complete, Token};
-use tenure_tests::{Cluster, acquire, eventually, name, payload, seeds, token_of};
+use tenure_tests::{Cluster, Options, acquire, eventually, name, payload, seeds, steady, token_of};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -131,7 +131,7 @@ async fn violations(cluster: &Cluster, history: &[Acknowledged]) -> Vec<String> 
 async fn what_was_acknowledged_survives_power_cuts_of_all_nodes() {
     for seed in seeds("power cuts", 10, 2) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let mut cluster = Cluster::start(3).await;
+        let mut cluster = steady(Options::default()).await;
         let load = Load::start(&cluster);
         for cut in 0..3 {
             load.grows_by(50).await;
@@ -153,7 +153,7 @@ async fn what_was_acknowledged_survives_power_cuts_of_all_nodes() {
 /// Shows that the test above can fail.
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_syncs_are_detected() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     cluster.settled().await;
     for id in cluster.ids() {
         cluster.disk(id).lie_about_syncs(true);
@@ -172,7 +172,7 @@ async fn lost_syncs_are_detected() {
 /// Single nodes lose power, again and again.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_after_the_other_loses_its_power_and_nothing_is_lost() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let load = Load::start(&cluster);
     for round in 0..4 {
         load.grows_by(30).await;

@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat};
 use tenure_api::frame::{Ask, Reply};
 use tenure_state_machine::{Command, Complete, Token};
-use tenure_tests::{Cluster, End, Http, acquire, complete, eventually, extend, name, token_of};
+use tenure_tests::{
+    Cluster, End, Http, Options, acquire, complete, eventually, extend, name, steady, token_of,
+};
 
 /// Acquires records, and completes those for which `is_done` is true. Returns the token of each.
 async fn fill(
@@ -64,7 +66,7 @@ async fn erase(http: &Http, mut body: Value) -> (u64, u64, Value) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_erase_takes_several_requests_and_keeps_what_runs_or_came_later() {
     const RECORDS: usize = 6000;
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     // Every tenth action runs.
     let tokens = fill(&cluster, (0..RECORDS).map(|n| format!("old-{n}")), |at| at % 10 > 0).await;
     fill(&cluster, ["other".to_owned()].into_iter(), |_| true).await;
@@ -142,7 +144,7 @@ async fn holders_of_erased_records_lose_their_leases() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_away_is_named_until_it_has_applied_the_erase() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     fill(&cluster, ["a", "b", "c"].map(str::to_owned).into_iter(), |_| true).await;
     let away = cluster.followers().await[0];
     cluster.crash(away).await;
@@ -170,7 +172,7 @@ async fn a_member_that_is_away_is_named_until_it_has_applied_the_erase() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erase_with_an_unknown_outcome_does_not_advise_to_repeat_it() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let leader = cluster.leader().await;
     cluster.settled().await;
     cluster.isolate(leader);
@@ -182,7 +184,7 @@ async fn an_erase_with_an_unknown_outcome_does_not_advise_to_repeat_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_is_audited_although_its_caller_hangs_up() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let leader = cluster.leader().await;
     for follower in cluster.followers().await {
         cluster.links.delay(End::Node(leader), End::Node(follower), Duration::from_millis(100));

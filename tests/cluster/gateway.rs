@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tenure_api::Refusal;
 use tenure_api::frame::Ask;
 use tenure_api::handshake::{Hello, Role, Secret};
-use tenure_tests::{Cluster, FIRST_ADMIN, LIMIT, Options, eventually};
+use tenure_tests::{Cluster, FIRST_ADMIN, LIMIT, Options, eventually, steady};
 use tenure_transport::{Connection, DialError, Dialler, Tcp};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -75,7 +75,7 @@ async fn a_relayed_request_is_answered_and_audited_by_its_member_in_the_callers_
 #[tokio::test]
 async fn a_search_for_replays_answers_duplicates_and_acquires_nothing() {
     let options = Options::default().with(|config| config.local_replay = 4 * LIMIT);
-    let cluster = Cluster::start_with(Options { secured: true, ..options }).await;
+    let cluster = steady(Options { secured: true, ..options }).await;
     let (_, worker) = create(&cluster, json!({"role": "worker:test"})).await;
     let admin = cluster.http(cluster.followers().await[0]);
     for scope in ["test", "other"] {

@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 use tenure_api::ViewState;
 use tenure_api::frame::Consistency;
 use tenure_client::{BootTime, Client, Lease, LeaseHandle, Leased, RealBootTime, Sleep};
-use tenure_tests::{Cluster, End, LIMIT, eventually, name, seeds};
+use tenure_tests::{End, LIMIT, Options, eventually, name, seeds, steady};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -308,7 +308,7 @@ impl Shared {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_two_running_holders_act_at_once_and_all_recover_from_faults() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let endpoints = cluster.ids().into_iter().map(|id| cluster.address(id).rpc).collect();
     let shared = Arc::new(Shared { endpoints, ..Shared::default() });
     let seed = seeds("holders", 1, 0)[0];

@@ -243,7 +243,7 @@ async fn a_handler_runs_in_the_span_of_its_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_outlives_the_crash_of_the_leader() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let handler = Handler::gated();
     let service = Service::start(cluster.client(), handler.pays()).await;
     let first = service.posts("500");
@@ -422,7 +422,7 @@ async fn requests_that_are_not_covered_pass_through_chunk_by_chunk() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_store_nothing_runs() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let handler = Handler::default();
     let service = Service::start(hasty(&cluster), handler.pays()).await;
     cut_off(&cluster);
@@ -437,7 +437,7 @@ async fn without_the_store_nothing_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_response_that_cannot_be_recorded_is_sent_with_a_mark_and_recorded_later() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let handler = Handler::gated();
     let service = Service::start(hasty(&cluster), handler.pays()).await;
     let other = Service::start(cluster.client(), handler.pays()).await;
@@ -541,7 +541,7 @@ async fn a_handler_has_its_token_and_a_foreign_record_is_no_response() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_layer_answers_as_the_table_for_all_languages_says() {
     let table: Value = serde_json::from_str(TABLE).unwrap();
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     for case in table["cases"].as_array().unwrap() {
         let name = case["name"].as_str().unwrap();
         // What the handler answers next. Without that it must not run.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tenure_api::frame::{Ask, List, Records, Reply};
 use tenure_api::handshake::{Hello, Role};
 use tenure_state_machine::{ClusterVersion, Versions};
-use tenure_tests::{Cluster, Http, Options, within};
+use tenure_tests::{Cluster, Http, Options, steady, within};
 use tenure_transport::{Connection, DialTimeouts, Tcp};
 use tokio::task::JoinHandle;
 
@@ -27,7 +27,7 @@ impl Rig {
     }
 
     async fn start_with(options: Options) -> Self {
-        let cluster = Cluster::start_with(options).await;
+        let cluster = steady(options).await;
         let leader = cluster.leader().await;
         let http = cluster.http(cluster.followers().await[0]);
         Self { cluster, leader, http }

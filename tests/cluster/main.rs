@@ -45,6 +45,7 @@ mod secured;
 mod shares;
 mod shutdown;
 mod slots;
+mod steady;
 mod teams;
 mod time;
 mod versions;

@@ -24,7 +24,7 @@ use tenure_state_machine::{Acquire, Command, Complete, Entry, Founding, Incarnat
 use tenure_storage::{LogEntry, LogId, TypeConfig, Vote};
 use tenure_tests::{
     Cluster, End, LIMIT, NoAnswer, Options, acquire, complete, eventually, holds_for, name,
-    payload, release, token_of, within,
+    payload, release, steady, token_of, within,
 };
 use tenure_transport::DialError;
 use tenure_transport::wire::{self, Frames};
@@ -122,7 +122,7 @@ fn role_of(cluster: &Cluster, at: u64, id: u64) -> Option<MemberRole> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_come_and_go_under_load() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let load = Load::start(&cluster);
     load.goes_on().await;
     cluster.join(4).await.unwrap();
@@ -156,7 +156,7 @@ async fn members_come_and_go_under_load() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_leader_never_answers_from_its_old_state() {
     let options = Options::default().with(|config| config.request_timeout = ms(300));
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let old = cluster.leader().await;
     let by_old = cluster.caller(old).await;
     let held = long("k");
@@ -182,7 +182,7 @@ async fn a_removed_leader_never_answers_from_its_old_state() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
     let options = Options::default().with(|config| config.snapshot_entries = 50);
-    let mut cluster = Cluster::start_with(options).await;
+    let mut cluster = steady(options).await;
     let late = cluster.followers().await[0];
     write(&cluster, cluster.leader().await, 60).await;
     let token = token_of(&cluster.leader_caller().await.acquire(long("k"), 0).await.unwrap());
@@ -220,7 +220,7 @@ async fn an_old_leader_that_caught_up_by_snapshot_can_lead_again() {
         config.snapshot_entries = 50;
         config.request_timeout = ms(500);
     });
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let old = cluster.leader().await;
     let caller = Arc::new(cluster.caller(old).await);
     let before = cluster.settled().await;
@@ -266,7 +266,7 @@ fn assert_lost_its_data(started: Result<(), StartError>, id: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_that_lost_its_disk_is_refused_and_comes_back_only_under_a_new_id() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let (away, wiped, leader) = (1, 2, 3);
     cluster.transfer(leader).await;
     write(&cluster, leader, 10).await;
@@ -306,7 +306,7 @@ async fn a_voter_that_lost_its_disk_is_refused_and_comes_back_only_under_a_new_i
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_finds_the_cluster_behind_the_http_port_of_any_node() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     for id in cluster.ids() {
         let endpoint = cluster.http(id).address().to_string();
         let client = Client::builder().endpoints([endpoint]).timeout(LIMIT).build().unwrap();
@@ -381,7 +381,7 @@ fn frame(message: PeerMessage) -> Vec<u8> {
 /// A node that asks for a vote has voted for itself. No other node counts that vote.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_asks_for_a_vote_is_recorded_as_seen() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let stranger = 9;
     let request = || VoteRequest::new(Vote::new(0, stranger), None).into();
     for id in cluster.ids() {
@@ -397,7 +397,7 @@ async fn a_node_that_asks_for_a_vote_is_recorded_as_seen() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_that_lost_its_disk_is_refused_after_its_leader_was_removed() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let (first, wiped) = (cluster.leader().await, 4);
     cluster.join(wiped).await.unwrap();
     cluster.change(Change::Promote { id: wiped, now: false }).await;
@@ -414,7 +414,7 @@ async fn a_voter_that_lost_its_disk_is_refused_after_its_leader_was_removed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_that_lost_its_disk_does_not_come_back_through_a_member_that_is_behind() {
-    let mut cluster = Cluster::start(5).await;
+    let mut cluster = steady(Options { nodes: 5, ..Options::default() }).await;
     let (behind, wiped) = (cluster.followers().await[0], 6);
     // It must know the leader, or it cannot forward anything.
     cluster.settled().await;
@@ -434,7 +434,7 @@ async fn a_voter_that_lost_its_disk_does_not_come_back_through_a_member_that_is_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_whose_disk_was_put_back_to_an_earlier_copy_is_refused() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let leader = cluster.leader().await;
     let back = cluster.followers().await[0];
     write(&cluster, leader, 10).await;
@@ -517,8 +517,7 @@ async fn a_copy_from_the_time_of_a_single_voter_is_refused_by_members_that_it_do
     for hands_over in [true, false] {
         // The copy waits this long for its learner. The leader calls it meanwhile.
         let options = Options { nodes: 1, ..Options::default() };
-        let mut cluster =
-            Cluster::start_with(options.with(|config| config.election_max = ms(3000))).await;
+        let mut cluster = steady(options.with(|config| config.election_max = ms(3000))).await;
         cluster.join(2).await.unwrap();
         let earlier = cluster.disk(1).copy();
         for id in [3, 4] {
@@ -542,7 +541,7 @@ async fn a_copy_from_the_time_of_a_single_voter_is_refused_by_members_that_it_do
 async fn a_node_that_two_addresses_lead_to_counts_once() {
     let options = Options { nodes: 5, ..Options::default() };
     let options = options.with(|config| config.request_timeout = ms(1500));
-    let mut cluster = Cluster::start_with(options).await;
+    let mut cluster = steady(options).await;
     let leader = cluster.leader().await;
     let followers = cluster.followers().await;
     let (twice, gone) = (followers[0], &followers[1..]);
@@ -557,7 +556,7 @@ async fn a_node_that_two_addresses_lead_to_counts_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_of_an_earlier_cluster_does_not_come_into_a_new_one() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let earlier = incarnation(&cluster).await;
     write(&cluster, cluster.leader().await, 40).await;
     cluster.settled().await;
@@ -602,7 +601,7 @@ async fn a_disk_of_an_earlier_cluster_does_not_come_into_a_new_one() {
 /// leader draws a new one, which replaces that entry when the node is back.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_uncommitted_incarnation_does_not_lock_its_node_out() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let incarnation_before = incarnation(&cluster).await;
     let term = cluster.node(cluster.leader().await).status().term + 1;
     let followers = cluster.followers().await;
@@ -638,7 +637,7 @@ async fn incarnation(cluster: &Cluster) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_that_make_no_sense_are_refused() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let caller = cluster.leader_caller().await;
     let leader = cluster.leader().await;
     let mut moved = cluster.address(leader);
@@ -726,7 +725,7 @@ async fn a_change_is_refused_if_no_majority_of_the_new_voters_answers() {
 /// A change in two entries would stay half done, and the first two voters would both be needed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_whose_caller_hangs_up_is_whole() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = steady(Options { nodes: 2, ..Options::default() }).await;
     let (leader, other) = (cluster.leader().await, cluster.followers().await[0]);
     cluster.join(3).await.unwrap();
     cluster.links.delay(End::Node(leader), End::Node(other), ms(150));
@@ -753,7 +752,7 @@ async fn a_promotion_whose_caller_hangs_up_is_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_that_is_half_removed_does_not_count_for_a_removal_or_a_transfer() {
-    let mut cluster = Cluster::start(4).await;
+    let mut cluster = steady(Options { nodes: 4, ..Options::default() }).await;
     let leader = cluster.leader().await;
     let [dead, first, second] = cluster.followers().await[..] else { panic!("four nodes") };
     cluster.crash(dead).await;
@@ -833,7 +832,7 @@ async fn a_new_cluster_survives_the_death_of_its_first_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_log_ignores_its_bootstrap_list() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     write(&cluster, cluster.leader().await, 10).await;
     let id = cluster.followers().await[0];
     cluster.crash(id).await;
@@ -856,7 +855,7 @@ async fn a_client_of_another_cluster_is_refused() {
 async fn a_node_whose_disk_hangs_closes_abandoned_connections() {
     let few = Slots { peers: 16, ..Slots::default() };
     let options = Options::default().with(|config| config.places = few);
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let (leader, slow) = (cluster.leader().await, cluster.followers().await[0]);
     cluster.disk(slow).stall_log(true);
     write(&cluster, leader, 2).await;
@@ -874,7 +873,7 @@ async fn a_node_whose_disk_hangs_closes_abandoned_connections() {
 /// request must not stay on the node.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_hangs_drops_the_request_of_a_peer_that_has_hung_up() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let (leader, slow, stranger) = (cluster.leader().await, cluster.followers().await[0], 9);
     let term = cluster.node(leader).status().term + 1;
     let last = LogId::new(LeaderIdOf::<TypeConfig>::new_committed(term, stranger), 1);

@@ -13,7 +13,8 @@ use tenure_state_machine::Reached;
 use tenure_state_machine::limits::TOKEN_MAX;
 use tenure_storage::Member;
 use tenure_tests::{
-    Cluster, End, NoAnswer, Options, acquire, eventually, holds_for, release, token_of, within,
+    Cluster, End, NoAnswer, Options, acquire, eventually, holds_for, release, steady, token_of,
+    within,
 };
 use tenure_transport::{Connection, DialTimeouts, Tcp};
 
@@ -47,7 +48,7 @@ async fn known_everywhere(cluster: &Cluster, id: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_starts_elsewhere_tells_the_cluster() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     for moved in [cluster.followers().await[0], cluster.leader().await] {
         cluster.crash(moved).await;
         cluster.relocate(moved).await;
@@ -63,7 +64,7 @@ async fn a_node_that_starts_elsewhere_tells_the_cluster() {
 /// can lead.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_reaches_a_node_that_has_moved_before_the_log_says_where_it_is() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let leader = cluster.leader().await;
     let [dead, moved] = cluster.followers().await[..] else { panic!("three nodes") };
     cluster.crash(moved).await;
@@ -77,7 +78,7 @@ async fn a_leader_reaches_a_node_that_has_moved_before_the_log_says_where_it_is(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_have_all_moved_at_once_find_each_other_where_the_operator_says() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     write(&cluster).await;
     let ids = cluster.ids();
     for id in &ids {
@@ -131,7 +132,7 @@ async fn nodes_that_have_all_moved_at_once_find_each_other_where_the_operator_sa
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_not_said_to_be_where_it_does_not_answer() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let followers = cluster.followers().await;
     let other = cluster.address(followers[1]);
     let nowhere = "127.0.0.1:1".to_owned();
@@ -154,7 +155,7 @@ fn other_http(cluster: &Cluster, id: u64) -> Change {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_corrects_its_address_when_it_leads() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     cluster.settled().await;
     let id = cluster.followers().await[0];
     cluster.crash(id).await;
@@ -166,7 +167,7 @@ async fn a_node_corrects_its_address_when_it_leads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_not_said_to_be_where_another_incarnation_answers() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let (caller, id) = (cluster.leader_caller().await, cluster.followers().await[0]);
     cluster.crash(id).await;
     cluster.wipe(id);
@@ -179,7 +180,7 @@ async fn a_member_is_not_said_to_be_where_another_incarnation_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_removed_while_its_address_is_checked_stays_removed() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let (leader, id) = (cluster.leader().await, cluster.followers().await[0]);
     let caller = cluster.caller(leader).await;
     cluster.links.delay(End::Client, End::Node(id), Duration::from_millis(300));
@@ -194,7 +195,7 @@ async fn a_member_that_is_removed_while_its_address_is_checked_stays_removed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_running_node_does_not_start() {
     for is_leader in [false, true] {
-        let mut cluster = Cluster::start(3).await;
+        let mut cluster = steady(Options::default()).await;
         write(&cluster).await;
         cluster.settled().await;
         let id = if is_leader { cluster.leader().await } else { cluster.followers().await[0] };
@@ -210,7 +211,7 @@ async fn a_copy_of_a_running_node_does_not_start() {
 /// The copy does not know where the other process is. Only the members can find it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_from_before_a_move_is_stopped_by_the_members() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     cluster.settled().await;
     let id = cluster.followers().await[0];
     cluster.crash(id).await;
@@ -227,7 +228,7 @@ async fn a_copy_from_before_a_move_is_stopped_by_the_members() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_address_leads_to_an_older_copy_waits_until_that_is_gone() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let id = cluster.followers().await[0];
     let older = cluster.disk(id).copy();
     write(&cluster).await;
@@ -250,7 +251,7 @@ async fn a_node_whose_address_leads_to_an_older_copy_waits_until_that_is_gone() 
 /// The test dials the leader as a second process of a member, whose address leads to the first.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_stop_no_process_with_the_newer_log_and_remember_no_timeout() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     write(&cluster).await;
     cluster.settled().await;
     let (leader, id) = (cluster.leader().await, cluster.followers().await[0]);
@@ -279,7 +280,7 @@ async fn members_stop_no_process_with_the_newer_log_and_remember_no_timeout() {
 /// The copy asks for its addresses again and again. The test asks once more, to see the refusal.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_started_in_a_partition_gets_no_address_and_stops() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     cluster.settled().await;
     let (leader, id) = (cluster.leader().await, cluster.followers().await[0]);
     let (first, caller) = (cluster.address(id), cluster.caller(leader).await);
@@ -296,7 +297,7 @@ async fn a_copy_that_started_in_a_partition_gets_no_address_and_stops() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_moves_while_its_old_address_still_leads_to_it() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     cluster.settled().await;
     let id = cluster.followers().await[0];
     cluster.crash(id).await;
@@ -318,7 +319,7 @@ fn newcomer(cluster: &Cluster, address: &NodeAddress) -> Newcomer {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_draws_an_id_that_was_never_used() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let gone = cluster.followers().await[0];
     cluster.change(Change::Remove { id: gone }).await;
     let at = |port: u16| NodeAddress {
@@ -350,7 +351,7 @@ async fn the_cluster_draws_an_id_that_was_never_used() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_node_is_told() {
-    let mut cluster = Cluster::start_with(Options { nodes: 5, ..Options::default() }).await;
+    let mut cluster = steady(Options { nodes: 5, ..Options::default() }).await;
     let followers = cluster.followers().await;
     let (away, learner) = (followers[0], 6);
     cluster.join(learner).await.unwrap();
@@ -396,7 +397,7 @@ async fn the_only_first_node_begins_no_second_cluster_after_it_has_lost_its_disk
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_node_that_has_lost_its_disk_does_not_wait_for_those_that_were_replaced() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     grow(&mut cluster, [4, 5]).await;
     for id in [2, 3] {
         cluster.change(Change::Remove { id }).await;
@@ -411,7 +412,7 @@ async fn a_first_node_that_has_lost_its_disk_does_not_wait_for_those_that_were_r
 /// Each member dials a caller's address in the log, and a silent one takes longer than a vote may.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_have_all_moved_elect_a_leader_although_their_old_addresses_are_silent() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let (ids, mut peers) = (cluster.ids(), BTreeMap::new());
     let mut silent = Vec::new();
     for id in ids {

@@ -11,7 +11,7 @@ use serde_json::json;
 use tenure_api::TraceParent;
 use tenure_api::history::{History, OutcomeClass};
 use tenure_network::{Exporter, TracedRequest, Tracing};
-use tenure_tests::{Cluster, Options, acquire, complete, eventually, extend, token_of};
+use tenure_tests::{Cluster, Options, acquire, complete, eventually, extend, steady, token_of};
 
 #[derive(Debug, Default)]
 pub(crate) struct Collected(pub(crate) Mutex<Vec<TracedRequest>>);
@@ -25,7 +25,7 @@ impl Exporter for Collected {
 pub(crate) async fn traced(nodes: u64, one_in: u32) -> (Cluster, Arc<Collected>) {
     let collected = Arc::<Collected>::default();
     let tracing = Some(Tracing { exporter: collected.clone(), one_in: one_in.try_into().ok() });
-    (Cluster::start_with(Options { nodes, tracing, ..Options::default() }).await, collected)
+    (steady(Options { nodes, tracing, ..Options::default() }).await, collected)
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn no_node_traces_what_the_caller_has_not_sampled() {
 
 #[tokio::test]
 async fn a_follower_has_each_request_of_the_cluster_once_and_keeps_it_without_the_leader() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let (leader, http) = (cluster.leader().await, cluster.http(cluster.followers().await[0]));
     let until = async |what, members, acquired| {
         eventually(what, async || {

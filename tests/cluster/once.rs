@@ -107,7 +107,7 @@ async fn an_action_outlives_its_lease_many_times_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_action_goes_on_over_the_crash_of_its_leader() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let client = cluster.client();
     let (begin, begun) = oneshot::channel();
     let go = Arc::new(Notify::new());
@@ -144,7 +144,7 @@ async fn an_action_goes_on_over_the_crash_of_its_leader() {
 /// go to another node, before the lease ends.
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_find_the_next_leader_when_theirs_is_silent() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let (client, leader) = (cluster.client(), cluster.leader().await);
     client.once("test", "warm").run(async |_| Ok::<_, Infallible>(())).await.unwrap();
     let Leased::Held(lease) = client.lease("test", "k").lease(ms(3000)).acquire().await.unwrap()
@@ -164,7 +164,7 @@ async fn heartbeats_find_the_next_leader_when_theirs_is_silent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_complete_whose_answer_is_lost_is_recorded_once_and_not_released() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let (client, leader) = (cluster.client(), cluster.leader().await);
     let (links, watcher) = (cluster.links.clone(), cluster.leader_caller().await);
     // The first call makes the client connect to the leader, so the second call uses that
@@ -195,7 +195,7 @@ async fn a_complete_whose_answer_is_lost_is_recorded_once_and_not_released() {
 /// it is granted again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_is_cut_off_knows_before_its_record_can_be_stolen() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let clock = ManualBootTime::default();
     let client = on_clock(&cluster, &clock);
     let Leased::Held(lease) = client.lease("test", "k").lease(ms(1000)).acquire().await.unwrap()

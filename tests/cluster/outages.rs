@@ -22,7 +22,9 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub(crate) async fn ticking(options: Options) -> Cluster {
     let mut policy = Policy::default();
     policy.idle_tick = SECOND / 2;
-    Cluster::start_with_policy(options.with_manual_clocks(), policy).await
+    let mut cluster = Cluster::start_with_policy(options.with_manual_clocks(), policy).await;
+    cluster.keep_leader().await;
+    cluster
 }
 
 async fn clock_ms(cluster: &Cluster) -> u64 {

@@ -59,7 +59,7 @@ async fn attempts_in_logs(cluster: &mut Cluster) -> BTreeMap<String, BTreeSet<(u
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_leader_a_request_is_held_and_then_refused_and_never_proposed() {
-    let mut cluster = Cluster::start_with(answered_within(ms(300))).await;
+    let mut cluster = steady(answered_within(ms(300))).await;
     let leader = cluster.leader().await;
     cluster.crash(leader).await;
     let ids = cluster.ids();
@@ -96,7 +96,7 @@ async fn without_a_leader_a_request_is_held_and_then_refused_and_never_proposed(
 /// refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_leader_answers_unknown_for_proposed_commands_and_refuses_the_rest() {
-    let mut cluster = Cluster::start_with(answered_within(ms(400))).await;
+    let mut cluster = steady(answered_within(ms(400))).await;
     let leader = cluster.leader().await;
     let caller = Arc::new(cluster.caller(leader).await);
     let before = cluster.settled().await;
@@ -132,7 +132,7 @@ async fn an_isolated_leader_answers_unknown_for_proposed_commands_and_refuses_th
 /// The command was proposed, so a later leader might still have committed it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_a_new_leader_discards_is_unknown_at_once() {
-    let cluster = Cluster::start_with(answered_within(ms(20_000))).await;
+    let cluster = steady(answered_within(ms(20_000))).await;
     let old = cluster.leader().await;
     let caller = cluster.caller(old).await;
     let before = cluster.settled().await;
@@ -156,7 +156,7 @@ async fn a_command_that_a_new_leader_discards_is_unknown_at_once() {
 /// Whether the queue fills before the leader counts as stuck depends on the machine's speed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_cannot_commit_refuses_all_but_a_few_entries() {
-    let cluster = Cluster::start_with(answered_within(ms(1500))).await;
+    let cluster = steady(answered_within(ms(1500))).await;
     let leader = cluster.leader().await;
     cluster.isolate(leader);
     let mut asked = Vec::new();
@@ -186,7 +186,7 @@ async fn a_leader_that_cannot_commit_refuses_all_but_a_few_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_is_504_and_the_same_attempt_settles_it() {
-    let cluster = Cluster::start_with(answered_within(ms(300))).await;
+    let cluster = steady(answered_within(ms(300))).await;
     let leader = cluster.leader().await;
     cluster.isolate(leader);
     let body = json!({"scope": "test", "key": "k", "attempt": "a"});
@@ -205,7 +205,7 @@ async fn an_unknown_is_504_and_the_same_attempt_settles_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_request_whose_connection_breaks_is_unknown_at_once() {
-    let cluster = Cluster::start_with(answered_within(ms(20_000))).await;
+    let cluster = steady(answered_within(ms(20_000))).await;
     let leader = cluster.leader().await;
     let follower = cluster.followers().await[0];
     let caller = Arc::new(cluster.caller(follower).await);
@@ -232,7 +232,7 @@ async fn a_forwarded_request_whose_connection_breaks_is_unknown_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_command_is_sent_once_however_late_its_answer_comes() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let leader = cluster.leader().await;
     let caller = cluster.caller(cluster.followers().await[0]).await;
     cluster.links.delay(End::Node(leader), End::Client, ms(800));
@@ -247,7 +247,7 @@ async fn a_forwarded_command_is_sent_once_however_late_its_answer_comes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_forbids_forwarding_gets_the_leaders_address() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let old = cluster.leader().await;
     let new = cluster.followers().await[0];
     cluster.transfer(new).await;
@@ -281,7 +281,7 @@ async fn a_request_that_forbids_forwarding_gets_the_leaders_address() {
 /// stayed held.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_lost_on_the_wire_can_be_sent_again() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let leader = cluster.leader().await;
     let direct = cluster.caller(leader).await;
     let client = cluster.client();
@@ -327,7 +327,7 @@ async fn a_release_lost_on_the_wire_can_be_sent_again() {
 /// Within one call: `absent` after a lost answer means that the release has worked.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_resends_a_release_reports_success() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let (client, direct) = (cluster.client(), cluster.leader_caller().await);
     let token = token_of(&direct.acquire(long("k"), 0).await.unwrap());
     client.get(&name("k"), tenure_api::frame::Consistency::Linearizable).await.unwrap();
@@ -550,7 +550,7 @@ async fn run(
     disturb: impl AsyncFnOnce(&Cluster, &mut Xoshiro256PlusPlus),
 ) -> (usize, usize, usize) {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-    let mut cluster = Cluster::start_with(answered_within(ms(400))).await;
+    let mut cluster = steady(answered_within(ms(400))).await;
     let callers = join_all(cluster.ids().into_iter().map(|id| cluster.caller(id))).await;
     let callers = Arc::new(callers);
     let (stop, history) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
@@ -648,7 +648,7 @@ async fn transfers_under_load_neither_lose_nor_repeat_commands() {
 /// Heartbeats need no disk. So the followers would not start an election.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_disk_hangs_hands_leadership_over() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let slow = cluster.leader().await;
     let caller = cluster.caller(slow).await;
     let token = token_of(&caller.acquire(long("held"), 0).await.unwrap());

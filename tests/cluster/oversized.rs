@@ -23,7 +23,9 @@ async fn cluster(options: Options) -> Cluster {
         (ScopePattern::Exact("te".to_owned()), 8192),
     ]
     .into();
-    Cluster::start_with_policy(options, policy).await
+    let mut cluster = Cluster::start_with_policy(options, policy).await;
+    cluster.keep_leader().await;
+    cluster
 }
 
 async fn post(http: &Http, path: &str, body: &Value) -> Value {

@@ -11,7 +11,7 @@ use crate::long;
 
 #[tokio::test]
 async fn a_waiter_gets_an_expired_lease_of_a_manual_scope_only_from_an_operator() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let policy = json!({"scope": "test", "steal": "manual"});
     assert_eq!(cluster.http(1).post("/v1/policies", policy).await.unwrap().status, 200);
     cluster.power_cut_all().await;
@@ -76,7 +76,7 @@ async fn an_abandon_wakes_the_first_waiter_and_tells_it_of_the_holder() {
 
 #[tokio::test]
 async fn a_prefix_and_its_exception_outlast_a_power_cut_and_so_does_their_end() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let set = async |cluster: &Cluster, policy| {
         assert_eq!(cluster.http(1).post("/v1/policies", policy).await.unwrap().status, 200);
     };

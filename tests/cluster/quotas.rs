@@ -63,7 +63,7 @@ async fn a_full_scope_gets_no_new_record_and_whatever_runs_goes_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quotas_are_exact_after_a_power_cut_and_a_snapshot() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let caller = cluster.leader_caller().await;
     // More records than one step counts, while others come and go.
     let acquires = (0..1000).map(|n| {
@@ -106,7 +106,7 @@ async fn quotas_are_exact_after_a_power_cut_and_a_snapshot() {
 #[tokio::test(flavor = "multi_thread")]
 async fn quotas_are_exact_during_and_after_an_upgrade() {
     let older = Options { max_version: ClusterVersion(3), ..Options::default() };
-    let mut cluster = Cluster::start_with(older).await;
+    let mut cluster = steady(older).await;
     set(&cluster.http(cluster.leader().await), json!({"scope": "test", "records": 3})).await;
     for id in [1, 2, 3] {
         cluster.shutdown(id).await;

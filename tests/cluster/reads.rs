@@ -7,7 +7,7 @@ use serde_json::json;
 use tenure_api::{NodeRole, Refusal, View, ViewState};
 use tenure_state_machine::{Acquire, Answer, Holder, Name};
 use tenure_tests::{
-    Cluster, NoAnswer, Options, acquire, complete, eventually, holds_for, name, steady, token_of,
+    NoAnswer, Options, acquire, complete, eventually, holds_for, name, steady, token_of,
 };
 use tokio::time::Instant;
 
@@ -38,7 +38,7 @@ async fn a_leader_that_was_deposed_a_moment_ago_does_not_go_by_its_clock() {
 
 async fn never_answers_from_old_state(limit: Duration) {
     let options = Options::default().with(|config| config.request_timeout = limit);
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let old = cluster.leader().await;
     let by_old = cluster.caller(old).await;
     let held = Acquire { lease_ms: 60_000, ..acquire("k") };
@@ -94,7 +94,7 @@ async fn never_answers_from_old_state(limit: Duration) {
 async fn a_leader_without_a_majority_replays_nothing() {
     let limit = Duration::from_millis(400);
     let options = Options::default().with(|config| config.request_timeout = limit);
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let leader = cluster.leader().await;
     let caller = cluster.caller(leader).await;
     let token = token_of(&caller.acquire(acquire("k"), 0).await.unwrap());
@@ -119,7 +119,7 @@ async fn a_leader_without_a_majority_replays_nothing() {
 /// agrees, even one that knows no time except the log's.
 #[tokio::test(flavor = "multi_thread")]
 async fn absent_is_not_taken_back_by_a_leader_that_knows_only_the_log() {
-    let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let mut cluster = steady(Options::default().with_manual_clocks()).await;
     let leader = cluster.leader().await;
     let caller = cluster.caller(leader).await;
     let expiring = Acquire { lease_ms: 1000, ttl_ms: 1000, ..acquire("k") };
@@ -144,7 +144,7 @@ async fn absent_is_not_taken_back_by_a_leader_that_knows_only_the_log() {
 /// Once a read shows a lease as expired, it stays expired.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_lease_is_expired_for_every_later_leader() {
-    let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let mut cluster = steady(Options::default().with_manual_clocks()).await;
     let leader = cluster.leader().await;
     let caller = cluster.caller(leader).await;
     token_of(&caller.acquire(Acquire { lease_ms: 1000, ..acquire("k") }, 0).await.unwrap());
@@ -181,7 +181,7 @@ async fn a_read_shows_a_lease_run_down_on_an_idle_cluster() {
 /// Nothing happens after the acquire, so only a tick makes the record older.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_finds_what_is_stuck_on_an_idle_cluster() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     let leader = cluster.leader().await;
     let caller = cluster.leader_caller().await;
     let kept = |name| Acquire { name, ttl_ms: 3_600_000, ..acquire("k") };
@@ -300,7 +300,7 @@ async fn every_node_answers_a_duplicate_with_the_first_attempts_token() {
 async fn the_rest_of_a_lease_never_exceeds_the_lease_while_a_leader_is_paused() {
     let limit = Duration::from_millis(600);
     let options = Options::default().with(|config| config.request_timeout = limit);
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let leader = cluster.leader().await;
     let lease_ms = 2500;
     let held = Acquire { lease_ms, ..acquire("k") };
@@ -355,7 +355,7 @@ async fn the_rest_of_a_lease_never_exceeds_the_lease_while_a_leader_is_paused() 
 /// A duplicate may need a tick in the log. That is small enough for a full disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_duplicate_is_answered_while_the_disk_is_full() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let leader = cluster.leader().await;
     let caller = cluster.caller(leader).await;
     let held = Acquire { lease_ms: 60_000, ..acquire("k") };

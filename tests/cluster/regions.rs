@@ -38,7 +38,7 @@ fn is_local(at: At) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_is_cut_off_answers_duplicates_and_nothing_else() {
-    let cluster = Cluster::start_with(options()).await;
+    let cluster = steady(options()).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let by_leader = cluster.caller(leader).await;
     let fingerprint = |digits: &str| Some(Fingerprint::new(digits).unwrap());
@@ -84,7 +84,7 @@ async fn a_follower_that_is_cut_off_answers_duplicates_and_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_does_not_answer_for_a_record_that_may_have_expired() {
-    let cluster = Cluster::start_with(options()).await;
+    let cluster = steady(options()).await;
     let (by_leader, follower) = (cluster.leader_caller().await, cluster.followers().await[0]);
     let by_follower = cluster.caller(follower).await;
     let token = token_of(&by_leader.acquire(acquire("long"), 0).await.unwrap());
@@ -110,7 +110,7 @@ async fn a_follower_does_not_answer_for_a_record_that_may_have_expired() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_has_missed_an_erase_stops_replaying_when_its_tick_is_too_old() {
-    let cluster = Cluster::start_with(options().with_manual_clocks()).await;
+    let cluster = steady(options().with_manual_clocks()).await;
     let (by_leader, follower) = (cluster.leader_caller().await, cluster.followers().await[0]);
     let by_follower = cluster.caller(follower).await;
     let first = Acquire { ttl_ms: 86_400_000, ..acquire("k") };
@@ -133,7 +133,7 @@ async fn a_follower_that_has_missed_an_erase_stops_replaying_when_its_tick_is_to
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiter_counts_once_when_its_follower_becomes_the_leader() {
-    let cluster = Cluster::start_with(options().with(|config| config.max_waiters = 1)).await;
+    let cluster = steady(options().with(|config| config.max_waiters = 1)).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let held = long("k");
     cluster.caller(leader).await.acquire(held, 0).await.unwrap();
@@ -147,7 +147,7 @@ async fn a_waiter_counts_once_when_its_follower_becomes_the_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_wakes_its_waiter_without_an_answer_of_the_leader() {
-    let cluster = Cluster::start_with(options()).await;
+    let cluster = steady(options()).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let (by_leader, by_follower) = (cluster.caller(leader).await, cluster.caller(follower).await);
     let held = long("k");
@@ -226,7 +226,7 @@ async fn a_follower_of_a_secured_cluster_answers_only_those_who_may_read() {
 /// Three nodes: 1 in `eu`, 2 in `us` and 3 in `ap`.
 async fn in_regions(options: Options) -> Cluster {
     let regions = (1..).zip(["eu", "us", "ap"].map(|name| name.parse().unwrap())).collect();
-    Cluster::start_with(Options { regions, ..options }).await
+    steady(Options { regions, ..options }).await
 }
 
 async fn until_it_leads(cluster: &Cluster, id: u64) {
@@ -414,7 +414,7 @@ async fn first_attempts_in_a_region_that_is_cut_off_do_not_hold_up_its_duplicate
 /// The leader loses its disk, and begins a cluster of its own at the same address.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_takes_no_tick_and_no_answer_from_another_incarnation() {
-    let mut cluster = Cluster::start_with(options()).await;
+    let mut cluster = steady(options()).await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
     let (follower, by_leader) = (followers[0], cluster.caller(leader).await);
     // The follower has applied more entries than the new cluster will have.
@@ -441,7 +441,7 @@ async fn a_follower_takes_no_tick_and_no_answer_from_another_incarnation() {
 async fn five_voters_in_three_regions_survive_the_loss_of_each() {
     let regions = (1..).zip(["eu", "eu", "us", "us", "ap"].map(|name| name.parse().unwrap()));
     let options = Options { nodes: 5, regions: regions.collect(), ..options() };
-    let mut cluster = Cluster::start_with(options).await;
+    let mut cluster = steady(options).await;
     for lost in [&[1, 2][..], &[3, 4], &[5]] {
         cluster.settled().await;
         cluster.transfer(lost[0]).await;

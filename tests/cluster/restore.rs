@@ -15,7 +15,7 @@ use tenure_storage::backup::{Begin, Reader, restore};
 use tenure_storage::{Disk, Member};
 use tenure_tests::{
     Caller, Cluster, End, FIRST_ADMIN, LIMIT, NoAnswer, Options, acquire, complete, eventually,
-    token_of, within,
+    steady, token_of, within,
 };
 
 use crate::outages::{freeze, ticking};
@@ -71,7 +71,7 @@ async fn is_held(caller: &Caller, key: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whichever_node_leads_a_restored_cluster_grants_nothing_until_the_hold_ends() {
-    let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let mut cluster = steady(Options::default().with_manual_clocks()).await;
     let caller = cluster.leader_caller().await;
     let token = token_of(&caller.acquire(acquire("done"), 0).await.unwrap());
     caller.command(complete("done", token)).await.unwrap();
@@ -155,7 +155,7 @@ async fn during_the_hold_whatever_would_be_a_replay_is_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deposed_leader_passes_nothing_for_current() {
     let options = Options::default().with(|config| config.request_timeout = Duration::from_secs(1));
-    let cluster = Cluster::start_with(options).await;
+    let cluster = steady(options).await;
     let deposed = cluster.leader().await;
     cluster.isolate(deposed);
     let http = cluster.http(deposed);
@@ -179,7 +179,7 @@ async fn a_deposed_leader_passes_nothing_for_current() {
 async fn a_secured_survivor_gives_a_stale_backup_to_an_admin_only() {
     let options = Options { secured: true, ..Options::default() };
     let options = options.with(|config| config.request_timeout = Duration::from_secs(1));
-    let mut cluster = Cluster::start_with(options).await;
+    let mut cluster = steady(options).await;
     let operator = eventually("a credential is created", async || {
         let http = cluster.http(cluster.leader().await);
         let created = http.post("/v1/credentials", json!({"role": "operator"})).await?;
@@ -205,7 +205,7 @@ async fn a_secured_survivor_gives_a_stale_backup_to_an_admin_only() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_is_behind_catches_up_before_it_writes_a_backup() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let (leader, behind) = (cluster.leader().await, cluster.followers().await[0]);
     cluster.links.delay(End::Node(leader), End::Node(behind), Duration::from_millis(300));
     let acquired = cluster.leader_caller().await.acquire(acquire("k"), 0).await.unwrap();
@@ -224,7 +224,7 @@ async fn backup_age_seconds(cluster: &Cluster) -> f64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_age_of_the_last_backup_grows_and_outlives_a_restart() {
     let options = Options { nodes: 1, ..Options::default() }.with_manual_clocks();
-    let mut cluster = Cluster::start_with(options).await;
+    let mut cluster = steady(options).await;
     cluster.leader().await;
     assert!(backup_age_seconds(&cluster).await.is_infinite());
     assert_eq!(cluster.http(1).get("/v1/backup").await.unwrap().status, 200);
@@ -241,7 +241,7 @@ async fn the_age_of_the_last_backup_grows_and_outlives_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_the_old_cluster_stops_when_it_meets_the_new_one() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     cluster.settled().await;
     let file = saved(&cluster, 2).await;
     begin_again(&mut cluster, &file).await;
@@ -254,7 +254,7 @@ async fn a_node_of_the_old_cluster_stops_when_it_meets_the_new_one() {
 /// The empty nodes' settings still have the list of the first nodes, and they would be a majority of it.
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_nodes_begin_no_other_cluster_beside_a_restored_one() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     cluster.settled().await;
     let file = saved(&cluster, 1).await;
     begin_again(&mut cluster, &file).await;

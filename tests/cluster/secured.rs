@@ -118,7 +118,7 @@ const REQUESTS: [(&str, &str, &str, &str); 51] = [
 ];
 
 pub(crate) async fn secured(nodes: u64) -> Cluster {
-    Cluster::start_with(Options { nodes, secured: true, ..Options::default() }).await
+    steady(Options { nodes, secured: true, ..Options::default() }).await
 }
 
 /// Creates a credential, and returns its id and its text.
@@ -632,7 +632,7 @@ async fn a_leader_without_a_majority_shows_nothing_for_a_credential() {
 async fn the_first_credential_works_before_the_cluster_knows_any_and_stays_when_others_are_created()
 {
     let options = Options { secured: true, max_version: ClusterVersion(2), ..Options::default() };
-    let mut cluster = Cluster::start_with(options).await;
+    let mut cluster = steady(options).await;
     for node in cluster.ids() {
         assert_eq!(cluster.http(node).get("/v1/cluster").await.unwrap().status, 200);
     }

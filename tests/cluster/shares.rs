@@ -6,7 +6,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tenure_api::Refusal;
 use tenure_network::{Config, Slots};
-use tenure_tests::{Cluster, Http, LIMIT, NoAnswer, Options, name, within};
+use tenure_tests::{Cluster, Http, LIMIT, NoAnswer, Options, name, steady, within};
 use tokio::task::JoinHandle;
 
 use crate::secured::{access, create};
@@ -20,7 +20,7 @@ struct Team {
 /// A node with a held record, and two teams that may wait for it.
 async fn shared(set: impl FnOnce(&mut Config)) -> (Cluster, Team, Team) {
     let options = Options { nodes: 1, secured: true, ..Options::default() };
-    let cluster = Cluster::start_with(options.with(set)).await;
+    let cluster = steady(options.with(set)).await;
     let team = async || {
         let grants = json!({"scopes": [{"scope": "test", "verbs": ["run", "read", "list"]}]});
         let (id, credential) = create(&cluster, json!({"grants": grants})).await;

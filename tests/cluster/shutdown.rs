@@ -10,7 +10,7 @@ use tenure_client::{AcquireOutcome, Leased};
 use tenure_state_machine::Answer;
 use tenure_tests::{
     Cluster, End, NoAnswer, Options, acquire, complete, eventually, holds_for, name, release,
-    token_of, within,
+    steady, token_of, within,
 };
 use tokio::time::Instant;
 
@@ -64,7 +64,7 @@ async fn a_leader_that_is_stopped_hands_over_to_a_voter_that_lives() {
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_in_flight_are_answered_when_a_node_stops() {
     for stops_the_leader in [true, false] {
-        let mut cluster = Cluster::start(3).await;
+        let mut cluster = steady(Options::default()).await;
         let stopped = match stops_the_leader {
             true => cluster.leader().await,
             false => cluster.followers().await[0],
@@ -155,7 +155,7 @@ async fn requests_through_followers_do_not_fail_when_the_leader_stops() {
 /// As in a rolling upgrade.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_lose_no_call_and_no_lease_when_each_node_is_restarted_in_turn() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let stop = Arc::new(AtomicBool::new(false));
     let workers: Vec<_> = (0..8)
         .map(|worker| {
@@ -195,7 +195,7 @@ async fn clients_lose_no_call_and_no_lease_when_each_node_is_restarted_in_turn()
 /// connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proposed_command_is_answered_before_its_connection_closes() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let leader = cluster.leader().await;
     let caller = cluster.caller(leader).await;
     let before = cluster.settled().await;
@@ -212,7 +212,7 @@ async fn a_proposed_command_is_answered_before_its_connection_closes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiters_of_a_leader_that_stops_are_refused_and_can_wait_elsewhere() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let old = cluster.leader().await;
     let caller = Arc::new(cluster.caller(old).await);
     let token = token_of(&caller.acquire(long("k"), 0).await.unwrap());
@@ -236,7 +236,7 @@ async fn waiters_of_a_leader_that_stops_are_refused_and_can_wait_elsewhere() {
 /// The outcome is unknown, because the leader may still grant the record.
 #[tokio::test(flavor = "multi_thread")]
 async fn waiters_through_a_follower_that_stops_are_answered_and_leave_the_queue() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let leader = cluster.leader().await;
     token_of(&cluster.caller(leader).await.acquire(long("k"), 0).await.unwrap());
     let follower = cluster.followers().await[0];
@@ -251,7 +251,7 @@ async fn waiters_through_a_follower_that_stops_are_answered_and_leave_the_queue(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_cluster_starts_again_as_it_was() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     let caller = cluster.leader_caller().await;
     let token = token_of(&caller.acquire(long("k"), 0).await.unwrap());
     caller.command(complete("k", token)).await.unwrap();
@@ -268,7 +268,7 @@ async fn a_leader_that_is_left_alone_says_that_the_others_are_silent() {
     let is_silent = |ms: Option<u64>| ms.is_some_and(|ms| ms > 2000);
     // A leader that stops may be gone before its vote is sent. Then this begins again.
     let (cluster, last) = eventually("the last node leads", async || {
-        let mut cluster = Cluster::start(3).await;
+        let mut cluster = steady(Options::default()).await;
         cluster.settled().await;
         let (leader, followers) = (cluster.leader().await, cluster.followers().await);
         cluster.shutdown(followers[0]).await;

@@ -5,14 +5,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde_json::json;
 use tenure_network::Slots;
-use tenure_tests::{Caller, Cluster, Options, acquire, eventually, name, token_of};
+use tenure_tests::{Caller, Cluster, Options, acquire, eventually, name, steady, token_of};
 use tokio::net::TcpStream;
 
 const FEW: Slots = Slots { strangers: 8, clients: 4, peers: 40, operators: 2, per_address: None };
 const CROWD: usize = 60;
 
 async fn cluster() -> Cluster {
-    Cluster::start_with(Options::default().with(|config| config.places = FEW)).await
+    steady(Options::default().with(|config| config.places = FEW)).await
 }
 
 /// Clients with open connections and no requests. Half of them have sent one request before.

@@ -8,7 +8,8 @@ use tenure_api::frame::Change;
 use tenure_api::{View, ViewState};
 use tenure_state_machine::{Acquire, Answer};
 use tenure_tests::{
-    Caller, Cluster, End, Options, acquire, eventually, holds_for, name, release, seeds, token_of,
+    Caller, Cluster, End, Options, acquire, eventually, holds_for, name, release, seeds, steady,
+    token_of,
 };
 use tokio::time::Instant;
 
@@ -41,7 +42,7 @@ async fn let_followers_learn_the_time(cluster: &Cluster) {
 /// The nodes' clocks differ by hours.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_ends_on_time_over_three_changes_of_leader() {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let lease = ms(2400);
     let held = Acquire { lease_ms: 2400, ..acquire("k") };
     let caller = cluster.leader_caller().await;
@@ -77,7 +78,7 @@ async fn a_lease_ends_on_time_over_three_changes_of_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outage_of_the_whole_cluster_counts_as_no_time() {
-    let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let mut cluster = steady(Options::default().with_manual_clocks()).await;
     let caller = cluster.leader_caller().await;
     token_of(&caller.acquire(Acquire { lease_ms: 1000, ..acquire("k") }, 0).await.unwrap());
     cluster.clocks.advance(ms(400));
@@ -106,7 +107,7 @@ async fn entries_that_were_never_acknowledged_bring_the_leaders_time_too() {
 }
 
 async fn fail_over_with_unacknowledged_entries() {
-    let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let mut cluster = steady(Options::default().with_manual_clocks()).await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
     let (fast, other) = (followers[0], followers[1]);
     let held = Acquire { lease_ms: 1000, ..acquire("k") };
@@ -138,7 +139,7 @@ async fn fail_over_with_unacknowledged_entries() {
 /// Until the first stamp is committed, only the nodes that founded the cluster know its time.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_of_all_nodes_before_the_first_command_keeps_the_time_of_bootstrap() {
-    let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let mut cluster = steady(Options::default().with_manual_clocks()).await;
     eventually("the clock of every node has begun", async || {
         let begun = |id| cluster.node(id).state().applied().clock_ms > 0;
         cluster.ids().into_iter().all(begun).then_some(())
@@ -153,7 +154,7 @@ async fn a_restart_of_all_nodes_before_the_first_command_keeps_the_time_of_boots
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_continues_the_old_leaders_clock() {
-    let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let mut cluster = steady(Options::default().with_manual_clocks()).await;
     token_of(
         &cluster
             .leader_caller()
@@ -181,7 +182,7 @@ async fn a_new_leader_continues_the_old_leaders_clock() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_of_the_leader_takes_no_time_off_a_lease_and_adds_only_the_gap() {
-    let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let mut cluster = steady(Options::default().with_manual_clocks()).await;
     token_of(
         &cluster
             .leader_caller()
@@ -202,7 +203,7 @@ async fn a_crash_of_the_leader_takes_no_time_off_a_lease_and_adds_only_the_gap()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_estimate_follows_the_leader_down_as_well_as_up() {
-    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let cluster = steady(Options::default().with_manual_clocks()).await;
     token_of(
         &cluster
             .leader_caller()
@@ -231,7 +232,7 @@ async fn an_estimate_follows_the_leader_down_as_well_as_up() {
 async fn the_clock_never_goes_back_over_twenty_changes_of_leader() {
     for seed in seeds("twenty leaders", 1, 1) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let mut cluster = Cluster::start(3).await;
+        let mut cluster = steady(Options::default()).await;
         let speeds = [0.5, 1.0, 2.0];
         for (id, speed) in (1..).zip(speeds) {
             cluster.clocks.set_speed(id, speed);

@@ -48,7 +48,7 @@ async fn may_erase(caller: &Caller) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_commands_are_refused_until_all_members_are_new_and_the_version_is_finalized() {
-    let mut cluster = Cluster::start_with(old()).await;
+    let mut cluster = steady(old()).await;
     let caller = cluster.leader_caller().await;
     let token = token_of(&caller.acquire(acquire("k"), 0).await.unwrap());
     caller.command(complete("k", token)).await.unwrap();
@@ -91,7 +91,7 @@ async fn new_commands_are_refused_until_all_members_are_new_and_the_version_is_f
 /// The older build reports the version that it found, and changes nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_build_neither_starts_on_newer_data_nor_joins_a_newer_cluster() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = steady(Options::default()).await;
     cluster.settled().await;
     assert_eq!(
         cluster.node(1).status().cluster_version,
@@ -151,7 +151,7 @@ async fn a_node_that_is_too_old_for_a_token_floor_stops() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_build_three_versions_ahead_neither_starts_nor_joins_and_can_go_back() {
-    let mut cluster = Cluster::start_with(old()).await;
+    let mut cluster = steady(old()).await;
     cluster.settled().await;
     cluster.shutdown(3).await;
     for id in [3, 4] {
@@ -169,7 +169,7 @@ async fn a_build_three_versions_ahead_neither_starts_nor_joins_and_can_go_back()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_build_that_is_too_new_does_not_keep_the_others_from_starting() {
-    let mut cluster = Cluster::start_with(old()).await;
+    let mut cluster = steady(old()).await;
     cluster.settled().await;
     cluster.power_cut_all().await;
     cluster.install(3, ClusterVersion(4)).await;
@@ -182,7 +182,7 @@ async fn a_build_that_is_too_new_does_not_keep_the_others_from_starting() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abandon_is_refused_by_any_mix_of_builds_and_breaks_no_connection() {
     let before = ClusterVersion(4);
-    let mut cluster = Cluster::start_with(Options { max_version: before, ..old() }).await;
+    let mut cluster = steady(Options { max_version: before, ..old() }).await;
     let client = cluster.client();
     let long = tenure_state_machine::Acquire { lease_ms: 600_000, ..acquire("k") };
     let token = token_of(&cluster.leader_caller().await.acquire(long, 0).await.unwrap());

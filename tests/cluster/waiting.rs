@@ -51,7 +51,7 @@ async fn soon(what: &str, waiting: Waiting) -> Result<Decided, NoAnswer> {
 
 /// A cluster, its leader, and a connection to it.
 async fn three() -> (Cluster, u64, Arc<Caller>) {
-    let cluster = Cluster::start(3).await;
+    let cluster = steady(Options::default()).await;
     let leader = cluster.leader().await;
     let caller = Arc::new(cluster.caller(leader).await);
     (cluster, leader, caller)

@@ -2,6 +2,7 @@
 
 mod callers;
 mod faults;
+mod steady;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,6 +17,7 @@ use tenure_state_machine::{ClusterVersion, Versions};
 use tenure_storage::{Disk, Member, SimulatedDisk, Storage, open_as};
 use tenure_transport::Tcp;
 use tokio::net::TcpListener;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::audit::Audit;
 use super::clocks::Clocks;
@@ -41,6 +43,8 @@ pub struct Cluster {
     policy: Policy,
     bootstrap: BTreeMap<u64, Member>,
     machines: BTreeMap<u64, Machine>,
+    /// The task of [`Cluster::keep_leader`].
+    keeper: Option<AbortOnDropHandle<()>>,
 }
 
 /// What outlives a node's process: disk, addresses and build. Also the node, while it runs.
@@ -130,8 +134,8 @@ impl Cluster {
             machines.insert(id, Machine { disk, proxy, http, running: None, max_version });
         }
         let ca = options.secured.then(|| Ca::new(&options.cluster_id));
-        let audit = Arc::default();
-        Self { links, clocks, ca, audit, options, policy: Policy::default(), bootstrap, machines }
+        let (audit, policy) = (Arc::default(), Policy::default());
+        Self { links, clocks, ca, audit, options, policy, bootstrap, machines, keeper: None }
     }
 
     /// Starts nodes of the bootstrap list together.

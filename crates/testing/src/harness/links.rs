@@ -98,6 +98,12 @@ impl Links {
         self.rules.send_modify(|rules| *rules.severed.entry((from, to)).or_default() += 1);
     }
 
+    /// Ends at the first change of a link after this call.
+    pub(crate) fn next_change(&self) -> impl Future<Output = ()> + use<> {
+        let mut rules = self.rules.subscribe();
+        async move { rules.changed().await.unwrap_or(()) }
+    }
+
     /// Opens the proxy of node `id` on any port.
     pub(crate) async fn proxy(&self, id: u64) -> Proxy {
         self.proxy_on(TcpListener::bind("127.0.0.1:0").await.unwrap(), id)
