@@ -20,8 +20,15 @@ const MIB: u64 = 1024 * 1024;
 /// The number of completed records with a payload of 1 MiB.
 const LARGE: u64 = 110;
 
-/// Stores a result. Resends each command until it succeeds, also after `overloaded`.
-fn cycle(node: &str, key: &str, payload: &Value) {
+fn cycle(node: &str, key: &str, payload: &Value) -> Option<()> {
+    let name = json!({ "scope": "large", "key": key });
+    let token = post(node, "/v1/acquire", &name).body()["token"].clone();
+    let complete = json!({ "scope": "large", "key": key, "token": token, "payload": payload });
+    (post(node, "/v1/complete", &complete).status == 200).then_some(())
+}
+
+/// Stores a result for the setup. Resends each command until it succeeds, also after `overloaded`.
+fn store(node: &str, key: &str, payload: &Value) {
     let send = |path: &str, body: Value| {
         eventually(path, READY_WITHIN, || {
             Some(post(node, path, &body)).filter(|it| it.status == 200)
@@ -51,7 +58,13 @@ fn state(node: &str) -> Value {
 
 #[test]
 fn a_node_far_behind_installs_a_snapshot_of_more_than_100_mib_under_load() {
-    let mut cluster = Cluster::with(3, &[("TENURE_SNAPSHOT_ENTRIES", "300")]);
+    // Every write of the load must succeed, so a pause of a busy machine must start no election.
+    let settings = [
+        ("TENURE_SNAPSHOT_ENTRIES", "300"),
+        ("TENURE_ELECTION_MIN_MS", "6000"),
+        ("TENURE_ELECTION_MAX_MS", "7000"),
+    ];
+    let mut cluster = Cluster::with(3, &settings);
     let mut rng = StdRng::seed_from_u64(seed("catch up"));
     let behind = cluster.follower();
     cluster.kill(behind);
@@ -60,15 +73,15 @@ fn a_node_far_behind_installs_a_snapshot_of_more_than_100_mib_under_load() {
         // Random bytes cannot be compressed.
         let mut body = vec![0; usize::try_from(MIB).unwrap()];
         rng.fill_bytes(&mut body);
-        cycle(&node, &format!("k{n}"), &json!({ "body": STANDARD.encode(body) }));
+        store(&node, &format!("k{n}"), &json!({ "body": STANDARD.encode(body) }));
     }
     // These can, so that a snapshot is cheaper than the log.
     let compressible = json!({ "body": STANDARD.encode(vec![7; usize::try_from(MIB).unwrap()]) });
-    (0..16).for_each(|n| cycle(&node, &format!("same-{n}"), &compressible));
+    (0..16).for_each(|n| store(&node, &format!("same-{n}"), &compressible));
     let mut small = 0;
     eventually("the log that it lacks is purged", Duration::from_secs(60), || {
         for n in small..small + 100 {
-            cycle(&node, &format!("small-{n}"), &json!({}));
+            store(&node, &format!("small-{n}"), &json!({}));
         }
         small += 100;
         // Either node can be the leader when the third returns.
@@ -82,7 +95,7 @@ fn a_node_far_behind_installs_a_snapshot_of_more_than_100_mib_under_load() {
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
                 let n = cycles.fetch_add(1, Ordering::Relaxed);
-                cycle(&node, &format!("load-{n}"), &json!({}));
+                cycle(&node, &format!("load-{n}"), &json!({})).unwrap();
             }
         });
         cluster.restart(behind);

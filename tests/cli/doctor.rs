@@ -131,12 +131,13 @@ fn damage_is_remembered_over_a_restart() {
             ready.status == 503 && String::from_utf8_lossy(&ready.body).contains("damaged");
         (is_unready && health.contains("node 1 has found corrupt data")).then_some(())
     });
+    eventually("it follows another node", READY_WITHIN, || {
+        let status = http::get(&node.http, "/v1/cluster").ok()?.body();
+        status["leader"]["id"].as_u64().filter(|id| *id != 1)
+    });
     // It leaves the damaged record to the leader, and keeps running.
     let name = json!({ "scope": "s", "key": "k" });
-    assert_eq!(
-        http::post_with_retries(&node.http, "/v1/acquire", &name).body()["outcome"],
-        "replay"
-    );
+    assert_eq!(http::post(&node.http, "/v1/acquire", &name).body()["outcome"], "replay");
     for (path, status) in
         [("/v1/scopes/s/keys/k?consistency=stale", 200), ("/v1/scopes/s/keys", 421)]
     {

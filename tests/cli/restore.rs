@@ -34,9 +34,17 @@ fn post(node: &str, path: &str, body: &Value) -> Answer {
     http::post(node, path, body)
 }
 
+fn acquire_body(key: &str) -> Value {
+    json!({"scope": "mail", "key": key, "holder": "old", "lease_ms": 2000})
+}
+
+fn complete_body(key: &str, token: u64) -> Value {
+    let payload = json!({"text": format!("result of {key}")});
+    json!({"scope": "mail", "key": key, "token": token, "payload": payload})
+}
+
 pub(crate) fn acquire(node: &str, key: &str) -> Answer {
-    let body = json!({"scope": "mail", "key": key, "holder": "old", "lease_ms": 2000});
-    http::post_with_retries(node, "/v1/acquire", &body)
+    http::post_with_retries(node, "/v1/acquire", &acquire_body(key))
 }
 
 pub(crate) fn token(answer: &Answer) -> u64 {
@@ -46,9 +54,7 @@ pub(crate) fn token(answer: &Answer) -> u64 {
 }
 
 pub(crate) fn complete(node: &str, key: &str, token: u64) -> Answer {
-    let payload = json!({"text": format!("result of {key}")});
-    let body = json!({"scope": "mail", "key": key, "token": token, "payload": payload});
-    http::post_with_retries(node, "/v1/complete", &body)
+    http::post_with_retries(node, "/v1/complete", &complete_body(key, token))
 }
 
 /// Runs the binary, which must print one line of JSON. Returns its exit code, too.
@@ -85,7 +91,7 @@ fn join(first: &Node, node: &Node, data_dir: &Path) -> Process {
     process
 }
 
-/// Saves a backup while clients write, and returns its description.
+/// Saves a backup while clients write, and returns its description. No write may need a retry.
 fn save_under_load(cluster: &Cluster, file: &Path) -> Value {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -97,8 +103,8 @@ fn save_under_load(cluster: &Cluster, file: &Path) -> Value {
                         break;
                     }
                     let key = format!("load-{worker}-{i}");
-                    let token = token(&acquire(node, &key));
-                    assert_eq!(complete(node, &key, token).status, 200);
+                    let token = token(&post(node, "/v1/acquire", &acquire_body(&key)));
+                    assert_eq!(post(node, "/v1/complete", &complete_body(&key, token)).status, 200);
                 }
             });
         }
@@ -111,7 +117,7 @@ fn save_under_load(cluster: &Cluster, file: &Path) -> Value {
 
 #[test]
 fn a_restored_cluster_is_safe_from_the_holders_of_the_lost_one() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::steady();
     let first = cluster.node(1).clone();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("tenure.backup");
