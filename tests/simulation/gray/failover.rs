@@ -170,8 +170,16 @@ impl Trial {
                 self.wait(ms(6000));
                 self.followers.retain(|id| *id != lowest);
                 self.kill();
-                self.run.until(ms(500), |run| run.leader().is_some());
-                let has_won = self.run.leader().is_some_and(|winner| winner != lowest);
+                // `Run::leader` would also wait for the winner's first commit.
+                let healthy = self.followers[0];
+                let leads = |run: &Run| {
+                    run.machines[&healthy]
+                        .running()
+                        .and_then(|it| it.status())
+                        .is_some_and(|it| it.leads)
+                };
+                self.run.until(ms(500), leads);
+                let has_won = leads(&self.run);
                 self.wrong.extend((!has_won).then(|| "the healthy voter has not won".to_owned()));
             }
             Fault::BlackHole => {

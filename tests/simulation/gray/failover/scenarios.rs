@@ -122,7 +122,8 @@ impl Scenario {
             Self::BehindProxy => case(KillBehindProxy, Lan, 3500),
             Self::DuringRemoval => five(case(KillDuringRemoval, Lan, 3500)),
             Self::DeafRival => five(case(KillWithDeafRival, Wan, 8000)),
-            // The election has its own bound, because each grant also needs the full disk.
+            // The election has its own bound. Each grant needs the full disk, which gets no entries
+            // while the winner still counts on the dead leader.
             Self::SickRival => case(KillWithSickRival, Lan, 3500),
             Self::FirewallLan => at_most(0, case(Firewall, Lan, 5000)),
             Self::FirewallWan => at_most(0, case(Firewall, Wan, 5000)),
