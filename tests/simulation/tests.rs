@@ -86,7 +86,8 @@ fn goodput_is_the_same_if_the_disks_slow_down_under_load() {
 
 #[test]
 fn goodput_holds_if_all_links_are_slow() {
-    script_is_right("slow-links");
+    // Only about every second seed shows a window that is too large.
+    are_right(&["--liveness", "--script", "slow-links", "--from", "0", "--seeds", "4"]);
 }
 
 #[test]
