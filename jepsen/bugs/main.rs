@@ -95,6 +95,7 @@ fn main() -> ExitCode {
 /// Makes all tries. Returns whether every bug was found often enough, and nothing without a bug.
 fn run(arguments: &Arguments) -> io::Result<bool> {
     let store = std::path::absolute(&arguments.store)?;
+    std::fs::create_dir_all(&store)?;
     let harness = std::env::current_exe()?.with_file_name("tenure-jepsen");
     let programs = |tenure: &PathBuf| -> io::Result<Programs> {
         let tests = trial::tests(&arguments.tests)?;

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::rings::Ring;
 
-/// Timeout of a try.
-const LIMIT: Duration = Duration::from_secs(240);
+/// Timeout of a try. A hundred seeds of the simulator take minutes beside other tries.
+const LIMIT: Duration = Duration::from_secs(900);
 /// Interval between two checks whether the process has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 // The exit codes of `jepsen/run`.
@@ -90,7 +90,6 @@ impl Programs {
     ) -> io::Result<Trial> {
         let name = format!("{}-{seed}-{row}", bug.unwrap_or("clean"));
         let store = self.store.join(&name);
-        std::fs::create_dir_all(&self.store)?;
         let output_path = self.store.join(format!("{name}.txt"));
         let mut command = self.command(ring, seed, &store)?;
         match bug {
