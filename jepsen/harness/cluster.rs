@@ -145,13 +145,23 @@ impl Cluster {
         Self::of(3)
     }
 
-    /// Starts three nodes that keep their leader on a busy machine, for a test that stops none of them.
+    /// Starts three nodes with election timeouts of 6 to 7 seconds, so a busy machine causes no election.
     ///
     /// # Panics
     /// When they do not come up.
     #[must_use]
     pub fn steady() -> Self {
-        Self::with(3, &[("TENURE_ELECTION_MIN_MS", "6000"), ("TENURE_ELECTION_MAX_MS", "7000")])
+        Self::steady_with(&[])
+    }
+
+    /// [`Self::steady`], with more settings.
+    ///
+    /// # Panics
+    /// When they do not come up.
+    #[must_use]
+    pub fn steady_with(settings: &[(&str, &str)]) -> Self {
+        let timeouts = [("TENURE_ELECTION_MIN_MS", "6000"), ("TENURE_ELECTION_MAX_MS", "7000")];
+        Self::with(3, &[&timeouts, settings].concat())
     }
 
     /// Starts a number of nodes and waits until they are ready.

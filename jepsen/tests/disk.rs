@@ -59,12 +59,7 @@ fn state(node: &str) -> Value {
 #[test]
 fn a_node_far_behind_installs_a_snapshot_of_more_than_100_mib_under_load() {
     // Every write of the load must succeed, so a pause of a busy machine must start no election.
-    let settings = [
-        ("TENURE_SNAPSHOT_ENTRIES", "300"),
-        ("TENURE_ELECTION_MIN_MS", "6000"),
-        ("TENURE_ELECTION_MAX_MS", "7000"),
-    ];
-    let mut cluster = Cluster::with(3, &settings);
+    let mut cluster = Cluster::steady_with(&[("TENURE_SNAPSHOT_ENTRIES", "300")]);
     let mut rng = StdRng::seed_from_u64(seed("catch up"));
     let behind = cluster.follower();
     cluster.kill(behind);
