@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 Shapes = Iterator[str]
-BLUE, RED, GRAY = "#1d5fbf", "#b3261e", "#777"
+BLUE, LIGHT_BLUE, RED, GRAY = "#1d5fbf", "#6ea3ec", "#b3261e", "#777"
 PALE_BLUE, YELLOW, GREEN, PALE_GRAY = "#e3edfb", "#fdf0d0", "#dff2e1", "#f3f3f3"
 
 
@@ -139,17 +139,20 @@ def regions() -> Shapes:
 
 
 def throughput() -> Shapes:
-    """The table of the steady state in performance.md, as bars."""
+    """The table of the steady state in performance.md, as bars with the range of the rounds."""
     page = (Path(__file__).parents[1] / "reference/performance.md").read_text()
     table = page.split("| store | ops/s |")[1].split("\n\n")[0]
-    rows = re.findall(r"(?m)^\| (\w[^|]*) \| ([\d,]+) \|", table)
-    rates = {store: int(rate.replace(",", "")) for store, rate in rows}
+    rows = re.findall(r"(?m)^\| (\w[^|]*) \| ([\d,]+) \| ([\d,]+)\N{EN DASH}([\d,]+) \|", table)
+    rates = {store: [int(it.replace(",", "")) for it in figures] for store, *figures in rows}
+    fastest = max(map(max, rates.values()))
     yield from label(360, 26, "Operations per second, with 256 clients", 'font-weight="bold"')
-    for row, (store, rate) in enumerate(rates.items()):
-        y, width = 42 + 32 * row, 440 * rate // max(rates.values())
+    for row, (store, figures) in enumerate(rates.items()):
+        y = 42 + 32 * row
+        median, low, high = (180 + 440 * rate // fastest for rate in figures)
         yield from label(170, y + 17, store, 'text-anchor="end"')
-        yield from box(180, y, (width, 24), "", BLUE if "Tenure" in store else "#bbb")
-        yield from label(188 + width, y + 17, f"{rate:,}".replace(",", " "), 'text-anchor="start"')
+        yield from box(180, y, (median - 180, 24), "", LIGHT_BLUE if "Tenure" in store else "#ccc")
+        yield f'<path d="M{low} {y + 7}v10m0 -5H{high}m0 -5v10" fill="none" stroke="#000"/>'
+        yield from label(high + 8, y + 17, f"{figures[0]:,}", 'text-anchor="start"')
 
 
 def files() -> Iterator[tuple[Path, str]]:
