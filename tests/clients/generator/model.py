@@ -80,10 +80,19 @@ class Model:
         return bool(self.lost) and self.case.kind in ("once", "lock")
 
     @property
+    def has_confirmed_ending(self) -> bool:
+        """Whether the client sends a release or an abandon, and is still there for its response."""
+        has_run = not (self.left and PHASES[self.left] == "acquire")
+        # Only the block of a lock keeps a closing client open.
+        is_closed = not self.is_lock and any(event == "close" for _, event in self.case.events)
+        records = {record for ran in self.may_have_run for record in self.records(ran)}
+        return has_run and not is_closed and records <= {"absent", "trace"}
+
+    @property
     def is_withdrawn(self) -> bool:
         """Whether the client must withdraw an attempt that has a send in doubt."""
         if not self.gave_up:
-            return self.is_lock and self.records(True) == {"absent"}
+            return self.has_confirmed_ending
         is_cancelled = self.gave_up == {"cancelled"}
         return self.is_lock or self.is_http or (is_cancelled and self.can("hide-attempt"))
 
