@@ -152,6 +152,7 @@ const LAYERS: [(&str, &[&str]); 3] = [
             "security",
             "time",
             "leader",
+            "leadership",
             "raft",
             "membership",
             "jobs",
@@ -475,6 +476,31 @@ fn cluster_time_comes_from_one_module() {
 fn commands_enter_the_log_in_one_module() {
     let found = sources_with(&["network", "server"], &["raft.write("]);
     assert_eq!(found, set(["network/src/leader/propose.rs"]));
+}
+
+#[test]
+fn one_module_enables_elections_and_begins_or_forges_transfers() {
+    let found = |words: &[&str]| sources_with(&["network", "server"], words);
+    let control = "network/src/leadership/control.rs";
+    assert_eq!(found(&["runtime_config()", ".elect()", ".transfer_leader("]), set([control]));
+    // The second files pass on the transfers of peers.
+    let (receive, forms) = ("network/src/raft/receive.rs", "network/src/raft/messages/forms.rs");
+    assert_eq!(found(&[".handle_transfer_leader("]), set([control, receive]));
+    assert_eq!(found(&["TransferLeaderRequest::"]), set([control]));
+    assert_eq!(found(&["for TransferLeaderRequest"]), set([forms]));
+}
+
+#[test]
+fn the_rules_of_leadership_do_no_io() {
+    let mut rules = sources(&["network"]);
+    rules.retain(|path, _| path.starts_with("network/src/leadership/"));
+    rules.remove("network/src/leadership/control.rs").unwrap();
+    for (path, source) in rules {
+        let code = source.split("#[cfg(test)]").next().unwrap();
+        let words = ["async ", "std::io", "LogStore", "Raft,", "Raft}", "::Raft"];
+        let mut lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
+        assert_eq!(lines.find(|line| words.iter().any(|it| line.contains(it))), None, "{path}");
+    }
 }
 
 /// A majority replaces a suspected leader within its lease.

@@ -17,12 +17,11 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::TransferLeaderRequest;
 use tenure_api::frame::Change;
 use tenure_api::health::Finding;
 use tenure_api::{Member, MemberRole};
 use tenure_state_machine::placement::PlacementChange;
-use tenure_storage::{LogStore, Raft, Vote};
+use tenure_storage::LogStore;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -36,6 +35,7 @@ use crate::health::space::Space;
 use crate::health::topology::Topology;
 use crate::health::{Observed, Verdict};
 use crate::leader::full_disk::FullDisk;
+use crate::leadership::control;
 use crate::membership::changes::Members;
 use crate::raft::roles::Roles;
 use crate::regions::probes::Measured;
@@ -128,7 +128,7 @@ impl Autopilot {
                 *members.topology.lock() = Topology::default();
                 let Verdict { term, leader, .. } = board.last_verdict();
                 if board.is_dismissed(term) && acting.is_empty() {
-                    acting.spawn(end_lease(members.raft.clone(), term, leader));
+                    acting.spawn(control::end_lease(members.raft.clone(), term, leader));
                 }
             }
             let own = board.report();
@@ -137,19 +137,20 @@ impl Autopilot {
             self.judge_quorum();
             members.proposer.set_cautious(board.suspects_network());
             *board.space.lock() = space;
-            members.dialler.elections.set_yielding(own.is_damaged || board.should_yield());
+            let is_yielding = own.is_damaged || board.should_yield();
+            members.dialler.leadership.candidacy.set_yielding(is_yielding);
             late = longest_stall(board.round).await;
         }
     }
 
-    /// Tells [`Quiet`](crate::raft::quiet::Quiet) how long this leader has been without a majority.
+    /// Tells [`Quiet`](crate::leadership::quiet::Quiet) how long this leader has been without a majority.
     fn judge_quorum(&self) {
         let metrics = self.members.raft.metrics();
         let metrics = metrics.borrow_watched();
         let voters = metrics.membership_config.membership().voter_ids();
         let others = voters.filter(|id| metrics.state.is_leader() && *id != metrics.id);
         let acknowledged = metrics.last_quorum_acked.map(|sent| Instant::now() - sent.elapsed());
-        self.members.dialler.quiet.judge(others.collect(), acknowledged);
+        self.members.dialler.leadership.quiet.judge(others.collect(), acknowledged);
     }
 
     /// How long entries wait for this leader's link.
@@ -229,13 +230,6 @@ async fn longest_stall(round: Duration) -> Duration {
             return longest;
         }
     }
-}
-
-/// Spares the election the wait for the leader's lease. No read relies on that lease. Raft ends it
-/// on a transfer to any other node, and ignores the transfer of an earlier leader.
-async fn end_lease(raft: Raft, term: u64, leader: u64) {
-    let transfer = TransferLeaderRequest::new(Vote::new_committed(term, leader), leader, None);
-    drop(raft.handle_transfer_leader(transfer).await);
 }
 
 fn log_changes(before: &Verdict, now: &Verdict, probed: &ProbedLinks) {

@@ -51,6 +51,7 @@
 //! | linearizable reads | `leader`, `leader::batch` |
 //! | cluster time | `time::cluster_time`, `local_replay` |
 //! | which nodes and disks take part in Raft | `raft::identity`, `raft::addresses` |
+//! | which node leads | `leadership` |
 //! | which messages count | `raft::send`, `raft::receive` |
 //! | memory and connections | `request::budget`, `request::shares`, `listeners::places`, `listeners::native::outbox` |
 //! | authentication | `security`, `leader::gate`, `jobs::first_admin`, `router::logins`, `listeners::native::intake`, `router::lost_admin` |
@@ -89,6 +90,7 @@ mod error;
 mod health;
 mod jobs;
 mod leader;
+mod leadership;
 mod listeners;
 mod local_replay;
 mod maintenance;

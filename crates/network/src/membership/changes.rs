@@ -28,6 +28,7 @@ use crate::health::Verdict;
 use crate::health::topology::{Step, Topology};
 use crate::leader::propose::Proposer;
 use crate::leader::read_index::ReadIndex;
+use crate::leadership::control;
 use crate::membership::{copies, enter};
 use crate::participation::{Decision, Facts, Joiner};
 use crate::raft::identity::raise_version;
@@ -330,8 +331,7 @@ impl Members {
 
     /// Returns false if Raft has stopped.
     async fn begin_transfer(&self, to: u64) -> bool {
-        self.dialler.elections.transferring(self.raft.metrics().borrow_watched().current_term);
-        self.raft.trigger().transfer_leader(to).await.is_ok()
+        control::begin_transfer(&self.raft, &self.dialler.leadership, to).await
     }
 
     /// Raises the cluster version to the newest one that any member knows. All members must know

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::{JoinMode, Node};
 use crate::autopilot::{polls, splits};
 use crate::error::StartError;
+use crate::leadership::control;
 use crate::listeners::app::App;
 use crate::membership::{copies, enter};
 use crate::node::moved;
@@ -58,7 +59,7 @@ impl Node {
 
     fn activate(&self, dialler: &PeerDialler) {
         dialler.identity.activate();
-        self.raft.runtime_config().elect(true);
+        control::enable_elections(&self.raft, true);
         let App { recorder, reporter, members, config, board, .. } = &*self.shared;
         self.spawn(polls::run(Arc::clone(board), self.raft.clone(), dialler.clone()));
         self.spawn(splits::run(Arc::clone(board), dialler.clone()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::config::Policy;
 use crate::listeners::app::App;
 use crate::node::Node;
-use crate::raft::suspicion::watch::Watch;
+use crate::raft::leader_watch::Watch;
 
 impl Node {
     pub(super) fn spawn_for_failover(&self, policy: &Policy) {
@@ -22,7 +22,7 @@ impl Node {
 /// Dials each node that gets a pre-vote from this one. That takes about as long as its election.
 async fn dial_candidates(app: Arc<App>) {
     let dialler = &app.members.dialler;
-    let mut candidate = dialler.elections.watch_candidate();
+    let mut candidate = dialler.leadership.watch_candidate();
     while candidate.changed().await.is_ok() {
         let (id, members) = (*candidate.borrow_and_update(), app.state.membership());
         if let Some(member) = members.get_node(&id) {

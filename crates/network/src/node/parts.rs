@@ -27,6 +27,7 @@ use crate::leader::propose::{self, Proposer};
 use crate::leader::read_index::ReadIndex;
 use crate::leader::schedule::Schedule;
 use crate::leader::waiters::Waiters;
+use crate::leadership::Leadership;
 use crate::listeners::app::App;
 use crate::listeners::http::routes::Routes;
 use crate::listeners::peers::PeerHost;
@@ -40,10 +41,8 @@ use crate::observe::metrics::{Metrics, Process};
 use crate::observe::outcomes::Outcomes;
 use crate::observe::spans::Tracing;
 use crate::raft::addresses::Addresses;
-use crate::raft::elections::Elections;
 use crate::raft::identity::Identity;
 use crate::raft::net::MemberNet;
-use crate::raft::quiet::Quiet;
 use crate::raft::receive::PeerService;
 use crate::raft::roles::{Follow, HeardLeader, Roles};
 use crate::raft::send::{Network, PeerDialler};
@@ -128,6 +127,7 @@ impl Core {
         let schedule = Schedule::new(config.request_timeout);
         let waiters = Waiters::new(config.max_waiters, Arc::clone(&schedule), Arc::clone(&time));
         state.set_observer(Arc::clone(&waiters) as Arc<_>);
+        let term = log.reached().map_or(0, |reached| reached.term);
         let dialler = PeerDialler {
             identity: own,
             time: Arc::clone(&time),
@@ -137,9 +137,7 @@ impl Core {
             heartbeat_within: config.election_min,
             spares: Arc::default(),
             streams: Arc::default(),
-            elections: Arc::new(Elections::new(log.clone(), config.election_max)),
-            suspicion: Arc::default(),
-            quiet: Arc::new(Quiet::new(config.election_max, config.time_to_elect())),
+            leadership: Arc::new(Leadership::new(&config, term)),
             waiters: Arc::clone(&waiters),
         };
         let raft = start_raft(identity, &config, &dialler, &log, &state).await?;
@@ -318,8 +316,7 @@ impl Core {
             identity: Arc::clone(&self.dialler.identity),
             proposer: self.proposer.clone(),
             answer_within: self.dialler.answer_within,
-            elections: Arc::clone(&self.dialler.elections),
-            suspicion: Arc::clone(&self.dialler.suspicion),
+            leadership: Arc::clone(&self.dialler.leadership),
             heard,
         }
     }
@@ -337,7 +334,7 @@ impl Core {
             roles,
             proposer: self.proposer.clone(),
             identity: Arc::clone(&self.dialler.identity),
-            elections: Arc::clone(&self.dialler.elections),
+            leadership: Arc::clone(&self.dialler.leadership),
             heard,
             token_floor: self.config.token_floor,
         }

@@ -149,7 +149,7 @@ pub(crate) struct Identity {
     dir: PathBuf,
     successors: Successors,
     pub(crate) state: StateStore,
-    log: LogStore,
+    pub(super) log: LogStore,
     pub(crate) seen: Arc<SeenVoters>,
     pub(crate) fail: FailStop,
     /// Whether this node takes part in Raft. Before that it sends and accepts no Raft message.

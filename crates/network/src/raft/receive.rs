@@ -35,14 +35,13 @@ use tokio::time::{Instant, timeout};
 
 use crate::health::{Details, Report, Verdict};
 use crate::leader::propose::Proposer;
-use crate::raft::elections::Elections;
+use crate::leadership::Leadership;
 use crate::raft::envelope::{self, Relayed, Request, Response};
 use crate::raft::guards;
 use crate::raft::identity::Identity;
 use crate::raft::messages::{self, Append, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::roles::HeardLeader;
 use crate::raft::snapshot::receive::{Download, Resumable};
-use crate::raft::suspicion::Suspicion;
 use crate::raft::vitals::Reporter;
 use crate::time::calendar::Calendar;
 use crate::time::cluster_time::{Heard, LeaderTime};
@@ -132,8 +131,7 @@ pub(crate) struct PeerService {
     pub(crate) host: Arc<dyn Host>,
     /// How long a leader waits for the next answer of a stream.
     pub(crate) answer_within: Duration,
-    pub(crate) elections: Arc<Elections>,
-    pub(crate) suspicion: Arc<Suspicion>,
+    pub(crate) leadership: Arc<Leadership>,
     pub(crate) heard: watch::Sender<HeardLeader>,
 }
 
@@ -199,7 +197,7 @@ pub(crate) async fn serve(
             push(&mut bytes, &PeerAnswer::Failed(reason))?;
         } else if let PeerMessage::Stream(first) = message {
             let ended = serve_stream(frames, &replies, service, from, first, reading).await;
-            service.suspicion.stream_ended();
+            service.leadership.suspicion.stream_ended.notify_one();
             return ended;
         } else {
             service.hear(from, reading);
@@ -394,10 +392,12 @@ impl PeerService {
 
     async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<PeerAnswer, String> {
         let mut response = self.raft.pre_vote(request.clone()).await.map_err(text)?;
-        let last_message = self.time.last_message();
-        let may_grant =
-            response.vote_granted || self.suspicion.grants(&request, &response, last_message);
-        response.vote_granted = may_grant && self.elections.grant(&request);
+        let granted = self.leadership.grant(&request, &response, self.time.last_message());
+        if let Err(reason) = &granted {
+            let candidate = request.vote.leader_id.voted_for;
+            tracing::debug!(candidate, "this node refuses a pre-vote: {reason}");
+        }
+        response.vote_granted = granted.is_ok();
         Ok(PeerAnswer::Vote(response.into()))
     }
 

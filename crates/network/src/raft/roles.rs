@@ -11,8 +11,8 @@ use tokio::sync::watch;
 
 use crate::leader::propose::Proposer;
 use crate::leader::waiters::Waiters;
+use crate::leadership::Leadership;
 use crate::observe::metrics::Metrics;
-use crate::raft::elections::Elections;
 use crate::raft::identity::{self, Identity};
 use crate::time::cluster_time::LeaderTime;
 
@@ -45,7 +45,7 @@ pub(crate) struct Follow {
     pub(crate) roles: watch::Sender<Roles>,
     pub(crate) proposer: Proposer,
     pub(crate) identity: Arc<Identity>,
-    pub(crate) elections: Arc<Elections>,
+    pub(crate) leadership: Arc<Leadership>,
     pub(crate) heard: watch::Receiver<HeardLeader>,
     /// See [`Config::token_floor`](crate::Config::token_floor).
     pub(crate) token_floor: u64,
@@ -61,7 +61,7 @@ fn role_inputs(metrics: &RaftServerMetrics<TypeConfig>) -> impl PartialEq + use<
 /// in `roles`.
 pub(crate) async fn follow(with: Follow) {
     let Follow { raft, time, waiters, metrics, roles, proposer, identity, .. } = with;
-    let Follow { elections, mut heard, token_floor, .. } = with;
+    let Follow { leadership, mut heard, token_floor, .. } = with;
     let mut server = raft.server_metrics();
     let state = &identity.state;
     let mut applied = state.watch_applied();
@@ -77,7 +77,7 @@ pub(crate) async fn follow(with: Follow) {
                 (heard_leader.term >= now.vote.leader_id.term).then_some(heard_leader.id);
             let id = if is_behind { heard_id } else { now.current_leader.or(heard_id) };
             if id.is_some() {
-                elections.settle(heard_leader.term.max(now.vote.leader_id.term));
+                leadership.candidacy.settle(heard_leader.term.max(now.vote.leader_id.term));
             }
             identity.addresses.learn(&now.membership_config);
             let member = id.and_then(|id| {

@@ -12,6 +12,7 @@
 //! - The number of unanswered appends is bounded. The entries that wait meanwhile go into one
 //!   append, so a slow member needs one sync for all of them.
 
+use std::error::Error;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
@@ -35,17 +36,15 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::leader::waiters::Waiters;
+use crate::leadership::Leadership;
 use crate::raft::connection::{PeerConnection, decoded, unexpected};
-use crate::raft::elections::Elections;
 use crate::raft::envelope;
 use crate::raft::identity::Identity;
 use crate::raft::messages::{self, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::net::{MemberNet, handshake_error, wrong_peer};
-use crate::raft::quiet::Quiet;
 use crate::raft::snapshot::send::Upload;
 use crate::raft::spares::Spares;
 use crate::raft::streams::Streams;
-use crate::raft::suspicion::Suspicion;
 use crate::time::cluster_time::LeaderTime;
 
 type Failed = RPCError<TypeConfig>;
@@ -76,9 +75,7 @@ pub(crate) struct PeerDialler {
     /// Empty with the profile `lan`.
     pub(crate) spares: Arc<Spares<PeerConnection>>,
     pub(crate) streams: Arc<Streams>,
-    pub(crate) elections: Arc<Elections>,
-    pub(crate) suspicion: Arc<Suspicion>,
-    pub(crate) quiet: Arc<Quiet>,
+    pub(crate) leadership: Arc<Leadership>,
 }
 
 impl PeerDialler {
@@ -124,11 +121,11 @@ impl PeerDialler {
     }
 }
 
-fn unreachable(error: io::Error) -> Failed {
+fn unreachable(error: impl Error + 'static) -> Failed {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
-fn broken(error: io::Error) -> Failed {
+fn broken(error: impl Error + 'static) -> Failed {
     RPCError::Network(NetworkError::new(&error))
 }
 
@@ -229,7 +226,9 @@ impl Peer {
         };
         let frame = self.dialler.frame(message());
         let answer = timeout(limit, connection.call(&frame)).await;
-        let answer = answer.map_err(|_| broken(io::ErrorKind::TimedOut.into()))?.map_err(broken)?;
+        let answer = answer
+            .map_err(|_| broken(io::Error::from(io::ErrorKind::TimedOut)))?
+            .map_err(broken)?;
         self.connection = Some(connection);
         Ok(answer)
     }
@@ -277,14 +276,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         self.dialler.identity.check_candidate(request.last_log_id).map_err(broken)?;
         let (term, began) = (request.vote.leader_id.term, Instant::now());
-        let limit = self.dialler.elections.vote_timeout(term);
+        let limit = self.dialler.leadership.candidacy.vote_timeout(term);
         let PeerAnswer::Vote(response) =
             self.call_at_once(limit, || PeerMessage::Vote(request.into())).await?
         else {
             return Err(broken(unexpected()));
         };
         if !response.vote_granted && response.vote.term == term {
-            self.dialler.elections.split(term, began.elapsed());
+            self.dialler.leadership.candidacy.split(term, began.elapsed());
         }
         let term = if response.vote_granted { response.vote.term } else { 0 };
         self.record_seen(Reached { term, index: 0 })?;
@@ -298,16 +297,17 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         self.dialler.identity.check_candidate(request.last_log_id).map_err(broken)?;
         let (term, silence) = (request.vote.leader_id.term, self.dialler.time.silence());
-        self.dialler.elections.check_due(term, silence).map_err(broken)?;
+        let sync = self.dialler.identity.log.sync_latency();
+        self.dialler.leadership.candidacy.check_due(term, silence, sync).map_err(broken)?;
         let (own, began) = (request.clone(), Instant::now());
-        self.dialler.elections.check_rivals(&own, began).map_err(broken)?;
+        self.dialler.leadership.rivals.lock().check(&own, began).map_err(broken)?;
         let PeerAnswer::Vote(response) =
             self.call_at_once(option.hard_ttl(), || PeerMessage::PreVote(request.into())).await?
         else {
             return Err(broken(unexpected()));
         };
         if response.vote_granted {
-            self.dialler.elections.check_rivals(&own, began).map_err(broken)?;
+            self.dialler.leadership.rivals.lock().check(&own, began).map_err(broken)?;
         }
         response.try_into().map_err(broken)
     }
@@ -436,7 +436,7 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
     async fn next(&mut self) -> Result<Option<AppendResult<TypeConfig>>, Failed> {
         loop {
             let Some(connection) = self.connection else {
-                return Err(broken(io::ErrorKind::NotConnected.into()));
+                return Err(broken(io::Error::from(io::ErrorKind::NotConnected)));
             };
             let PeerConnection { frames, write, bytes, unanswered, answer_due, .. } = connection;
             if *unanswered == 0 && self.input.is_none() {
@@ -463,7 +463,7 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
                     }
                     *unanswered -= 1;
                     if frame.is_ok() {
-                        self.dialler.quiet.responded(self.target);
+                        self.dialler.leadership.quiet.responded(self.target);
                     }
                     if self.given_up > 0 {
                         self.given_up -= 1;
@@ -486,7 +486,7 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
                 }
                 // The timeout runs only while an append is in flight.
                 () = sleep_until(*answer_due), if *unanswered > 0 => {
-                    return Err(broken(io::ErrorKind::TimedOut.into()));
+                    return Err(broken(io::Error::from(io::ErrorKind::TimedOut)));
                 }
             }
         }
@@ -514,9 +514,9 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
 
     fn send(&mut self, request: Sent) -> Result<(), Failed> {
         let Some(connection) = self.connection else {
-            return Err(broken(io::ErrorKind::NotConnected.into()));
+            return Err(broken(io::Error::from(io::ErrorKind::NotConnected)));
         };
-        self.dialler.quiet.check(self.target).map_err(unreachable)?;
+        self.dialler.leadership.quiet.check(self.target).map_err(unreachable)?;
         self.needs_after = self.needs_after.or(needs_after(&request));
         self.watched.take_if(|index| request.leader_commit.is_some_and(|id| id.index >= *index));
         if let Some(entry) = request.entries.iter().rfind(|entry| may_be_watched(entry)) {
@@ -561,6 +561,7 @@ mod tests {
 
     use super::*;
     use crate::clock::ManualClock;
+    use crate::config::Config;
     use crate::leader::schedule::Schedule;
     use crate::raft::addresses::Addresses;
     use crate::raft::sites::Site;
@@ -587,9 +588,7 @@ mod tests {
             heartbeat_within: Duration::from_secs(5),
             spares: Arc::default(),
             streams: Arc::default(),
-            elections: Arc::new(Elections::new(storage.log.clone(), Duration::from_secs(1))),
-            suspicion: Arc::default(),
-            quiet: Arc::new(Quiet::new(Duration::from_secs(1), Duration::from_secs(2))),
+            leadership: Arc::new(Leadership::new(&Config::default(), 0)),
         };
         let (here, there) = tokio::io::duplex(1024);
         let (read, write) = tokio::io::split(here);

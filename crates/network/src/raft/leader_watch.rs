@@ -8,13 +8,14 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
-use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use openraft::raft::VoteRequest;
 use tenure_storage::{Raft, Vote};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::is_from;
 use crate::config::{Config, Policy};
+use crate::leadership::control;
+use crate::leadership::suspicion::is_from;
 use crate::raft::send::{Network, PeerDialler};
 use crate::time::cluster_time::LastMessage;
 
@@ -63,7 +64,7 @@ impl Watch {
             let leader = vote.leader_id.voted_for;
             let Some(evidence) = self.examine(leader, last).await else { continue };
             tracing::info!(leader, evidence, "this node suspects the leader");
-            *self.dialler.suspicion.after.lock() = last;
+            self.dialler.leadership.suspicion.begin(last);
             let end = async {
                 if self.is_replaced(vote, last).await {
                     replaced(leader);
@@ -92,11 +93,11 @@ impl Watch {
 
     /// Waits until this node votes and follows a leader whose connection has ended, or that is silent.
     async fn next_doubt(&self) -> (Vote, Option<LastMessage>) {
-        let PeerDialler { identity, suspicion, .. } = &self.dialler;
+        let PeerDialler { identity, leadership, .. } = &self.dialler;
         loop {
             let (before, patience) = (self.last_message(), self.patience());
             let wait = patience.checked_sub(self.silence()).filter(|left| !left.is_zero());
-            let ended = suspicion.stream_ended.notified();
+            let ended = leadership.suspicion.stream_ended.notified();
             let has_ended = timeout(wait.unwrap_or(patience), ended).await.is_ok();
             let (vote, last) = (self.vote(), self.last_message());
             let follows = is_from(last, vote) && vote.leader_id.voted_for != identity.node_id;
@@ -152,7 +153,7 @@ impl Watch {
     }
 
     fn may_stand(&self, vote: Vote) -> bool {
-        self.dialler.suspicion.holds(vote, self.last_message())
+        self.dialler.leadership.suspicion.holds(vote, self.last_message())
             && self.vote() == vote
             && !self.stopping.is_cancelled()
     }
@@ -163,7 +164,7 @@ impl Watch {
         // Raft shows its new vote only after a sync. Another round would take the vote's connections.
         while !has_stood && self.may_stand(vote) {
             drop(timeout(self.election_min * 2, self.round(vote, &mut has_stood)).await);
-            drop(timeout(pause, self.dialler.suspicion.is_needed.notified()).await);
+            drop(timeout(pause, self.dialler.leadership.suspicion.is_needed.notified()).await);
             pause = (pause * 2).min(self.election_min / 2);
         }
     }
@@ -176,7 +177,7 @@ impl Watch {
         let voters = members.voter_ids().filter(|id| ![own, leader].contains(id));
         let voters = voters.filter_map(|id| Some((id, members.get_node(&id)?.clone())));
         let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, own), last_log_id);
-        let (elections, began) = (&self.dialler.elections, Instant::now());
+        let (rivals, began) = (&self.dialler.leadership.rivals, Instant::now());
         let mut responses = FuturesUnordered::new();
         for (id, member) in Vec::from_iter(voters) {
             let mut peer = Network(self.dialler.clone()).new_client(id, &member).await;
@@ -189,11 +190,10 @@ impl Watch {
             granted.extend(response.is_ok_and(|response| response.vote_granted).then_some(id));
             let is_majority = |set: &BTreeSet<u64>| (set & &granted).len() * 2 > set.len();
             let has_won = members.get_joint_config().iter().all(is_majority);
-            if has_won && !*has_stood && self.may_stand(vote) && elections.stand(&request, began) {
+            let may_stand = has_won && !*has_stood && self.may_stand(vote);
+            if may_stand && rivals.lock().stand(&request, began).is_ok() {
                 *has_stood = true;
-                // Raft ignores this once its vote has changed.
-                let transfer = TransferLeaderRequest::new(vote, own, None);
-                drop(self.raft.handle_transfer_leader(transfer).await);
+                control::stand(&self.raft, vote, own).await;
             }
         }
     }

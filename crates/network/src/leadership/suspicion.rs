@@ -11,8 +11,6 @@
 //! Invariant: no read or response relies on the leader's lease. Reads ask a majority
 //! (`leader::read_index`), and so does the proof of a local replay (`local_replay::bound`).
 
-pub(crate) mod watch;
-
 use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use tenure_storage::{TypeConfig, Vote};
@@ -20,47 +18,62 @@ use tokio::sync::Notify;
 
 use crate::time::cluster_time::LastMessage;
 
-/// What the handlers of peers' messages share with the [`watch`].
+/// Why Raft's refusal of a pre-vote stands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("this node suspects no leader")]
+    NoSuspicion,
+    #[error("the candidate's term is over")]
+    OldTerm,
+    #[error("the candidate has a shorter log")]
+    ShorterLog,
+}
+
+/// What the handlers of peers' messages share with `raft::leader_watch`.
 #[derive(Debug, Default)]
 pub(crate) struct Suspicion {
     /// The last message of the leader that was last suspected.
     after: Mutex<Option<LastMessage>>,
-    stream_ended: Notify,
+    /// A leader's connection for appends has ended.
+    pub(crate) stream_ended: Notify,
     /// A node with a shorter log has lost the leader too, so this node should ask again at once.
-    is_needed: Notify,
+    pub(crate) is_needed: Notify,
 }
 
 impl Suspicion {
-    /// A leader's connection for appends has ended.
-    pub(super) fn stream_ended(&self) {
-        self.stream_ended.notify_one();
+    /// Suspects the leader whose latest message is `last`, until its next one.
+    pub(crate) fn begin(&self, last: Option<LastMessage>) {
+        *self.after.lock() = last;
     }
 
     /// Whether this node suspects the leader that has its `vote`. `last` is the latest message.
-    fn holds(&self, vote: Vote, last: Option<LastMessage>) -> bool {
+    pub(crate) fn holds(&self, vote: Vote, last: Option<LastMessage>) -> bool {
         is_from(last, vote) && last == *self.after.lock()
     }
 
-    /// Whether to grant a pre-vote in spite of the lease. `raft` is Raft's own response.
-    pub(super) fn grants(
+    /// Grants a pre-vote that Raft has refused with `raft`, if only the lease stands against it.
+    pub(super) fn overrule(
         &self,
         request: &VoteRequest<TypeConfig>,
         raft: &VoteResponse<TypeConfig>,
         last: Option<LastMessage>,
-    ) -> bool {
-        if !self.holds(raft.vote, last) || request.vote.leader_id.term <= raft.vote.leader_id.term {
-            return false;
+    ) -> Result<(), Refusal> {
+        if !self.holds(raft.vote, last) {
+            return Err(Refusal::NoSuspicion);
         }
-        let is_behind = request.last_log_id < raft.last_log_id;
-        if is_behind {
+        if request.vote.leader_id.term <= raft.vote.leader_id.term {
+            return Err(Refusal::OldTerm);
+        }
+        if request.last_log_id < raft.last_log_id {
             self.is_needed.notify_one();
+            return Err(Refusal::ShorterLog);
         }
-        !is_behind
+        Ok(())
     }
 }
 
 /// Whether `vote` is for an elected leader, which has sent this message.
-fn is_from(message: Option<LastMessage>, vote: Vote) -> bool {
+pub(crate) fn is_from(message: Option<LastMessage>, vote: Vote) -> bool {
     vote.committed && message.is_some_and(|(term, _)| term == vote.leader_id.term)
 }
 
@@ -80,14 +93,14 @@ mod tests {
     fn grants(it: &Suspicion, own: Vote, last: Option<LastMessage>, term: u64, index: u64) -> bool {
         let log_id = |index| Some(LogId::new(CommittedLeaderId::new(4), index));
         let request = VoteRequest::new(Vote::new(term, 3), log_id(index));
-        it.grants(&request, &VoteResponse::new(own, log_id(9), false), last)
+        it.overrule(&request, &VoteResponse::new(own, log_id(9), false), last).is_ok()
     }
 
     #[test]
     fn a_suspicion_overrides_only_the_lease_and_ends_with_the_next_message() {
         let (suspicion, own) = (Suspicion::default(), Vote::new_committed(4, 1));
         assert!(!grants(&suspicion, own, LAST, 5, 9) && !grants(&suspicion, own, None, 5, 9));
-        *suspicion.after.lock() = LAST;
+        suspicion.begin(LAST);
         assert!(grants(&suspicion, own, LAST, 5, 9));
         assert!(!grants(&suspicion, own, LAST, 4, 9), "the term is over");
         assert!(!grants(&suspicion, own, Some((4, Duration::from_secs(8))), 5, 9));

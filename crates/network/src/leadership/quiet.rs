@@ -8,11 +8,15 @@
 //! voters that keep responding without making a majority, and no snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+/// Why a member gets no append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("this leader has no majority, and lets the member vote")]
+pub(crate) struct Paused;
 
 #[derive(Debug)]
 pub(crate) struct Quiet {
@@ -40,7 +44,7 @@ struct Responses {
 }
 
 impl Quiet {
-    pub(crate) fn new(lease: Duration, pause: Duration) -> Self {
+    pub(super) fn new(lease: Duration, pause: Duration) -> Self {
         Self { lease, pause, state: Mutex::default() }
     }
 
@@ -64,7 +68,7 @@ impl Quiet {
     }
 
     /// Notes a response to an append, however late. A voter that completes a majority ends the pause.
-    pub(super) fn responded(&self, id: u64) {
+    pub(crate) fn responded(&self, id: u64) {
         let state = &mut *self.state.lock();
         let now = Instant::now();
         if !state.voters.contains(&id) {
@@ -86,10 +90,10 @@ impl Quiet {
     }
 
     /// An error while no append may be sent to a member.
-    pub(super) fn check(&self, id: u64) -> io::Result<()> {
+    pub(crate) fn check(&self, id: u64) -> Result<(), Paused> {
         match &self.state.lock().paused {
             Some((paused, began)) if paused.contains(&id) && began.elapsed() < self.pause => {
-                Err(io::Error::other("this leader has no majority, and lets the member vote"))
+                Err(Paused)
             }
             _ => Ok(()),
         }

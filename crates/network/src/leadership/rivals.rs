@@ -23,8 +23,22 @@ fn rank(request: &VoteRequest<TypeConfig>) -> Rank {
     (request.last_log_id, Reverse(request.vote.leader_id.voted_for))
 }
 
+/// Why this node makes way for a rival that got its pre-vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Rival {
+    #[error("this node makes way for a candidate that asked first")]
+    Earlier,
+    #[error("this node makes way for a candidate with a longer log or a lower ID")]
+    Better,
+}
+
+/// Why this node refuses a rival's pre-vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("this node has decided to stand")]
+pub(crate) struct Standing;
+
 #[derive(Debug)]
-pub(super) struct Rivals {
+pub(crate) struct Rivals {
     /// The maximum election timeout. A turn lasts half as long.
     timeout: Duration,
     latest: Option<Turn>,
@@ -48,11 +62,11 @@ impl Rivals {
         Self { timeout, latest: None, standing: None }
     }
 
-    /// Notes a pre-vote that this node grants. False if it must refuse, because it stands itself.
-    pub(super) fn grant(&mut self, request: &VoteRequest<TypeConfig>) -> bool {
+    /// Notes a pre-vote that this node grants, unless it stands itself.
+    pub(super) fn grant(&mut self, request: &VoteRequest<TypeConfig>) -> Result<(), Standing> {
         let (term, best) = (request.vote.leader_id.term, rank(request));
         if self.standing.is_some_and(|(own, at)| own == term && at.elapsed() < self.timeout / 2) {
-            return false;
+            return Err(Standing);
         }
         let turn = |number| Turn { term, number, began: Instant::now(), best };
         self.latest.take_if(|it| it.term < term || it.began.elapsed() > self.timeout * FORGET);
@@ -62,24 +76,27 @@ impl Rivals {
             Some(it) if it.term == term && it.number < MAX_TURNS => turn(it.number + 1),
             Some(it) => it,
         });
-        true
+        Ok(())
     }
 
-    /// Decides to stand with a majority of pre-votes, unless rivals [go first](Self::go_first).
-    pub(super) fn stand(&mut self, own: &VoteRequest<TypeConfig>, began: Instant) -> bool {
-        let stands = !self.go_first(own, began);
-        if stands {
-            self.standing = Some((own.vote.leader_id.term, Instant::now()));
+    /// Decides to stand with a majority of pre-votes, unless [a rival goes first](Self::check).
+    pub(crate) fn stand(
+        &mut self,
+        own: &VoteRequest<TypeConfig>,
+        began: Instant,
+    ) -> Result<(), Rival> {
+        self.check(own, began)?;
+        self.standing = Some((own.vote.leader_id.term, Instant::now()));
+        Ok(())
+    }
+
+    /// Fails if a rival got this node's pre-vote before its `own` round `began`, or a better one since.
+    pub(crate) fn check(&self, own: &VoteRequest<TypeConfig>, began: Instant) -> Result<(), Rival> {
+        match self.latest.filter(|turn| self.is_running(turn, own.vote.leader_id.term)) {
+            Some(turn) if turn.began < began => Err(Rival::Earlier),
+            Some(turn) if turn.best > rank(own) => Err(Rival::Better),
+            Some(_) | None => Ok(()),
         }
-        stands
-    }
-
-    /// Whether a rival got this node's pre-vote before its `own` round `began`, or a better one since.
-    pub(super) fn go_first(&self, own: &VoteRequest<TypeConfig>, began: Instant) -> bool {
-        self.latest.is_some_and(|turn| {
-            self.is_running(&turn, own.vote.leader_id.term)
-                && (turn.began < began || turn.best > rank(own))
-        })
     }
 
     fn is_running(&self, turn: &Turn, term: u64) -> bool {
@@ -104,9 +121,9 @@ mod tests {
 
     /// Whether node 1 makes way if it starts a round for `term` just after it has granted `rival`.
     async fn makes_way(rivals: &mut Rivals, rival: &VoteRequest<TypeConfig>, term: u64) -> bool {
-        assert!(rivals.grant(rival));
+        assert!(rivals.grant(rival).is_ok());
         advance(MOMENT).await;
-        rivals.go_first(&request(term, 1, 9), Instant::now())
+        rivals.check(&request(term, 1, 9), Instant::now()) == Err(Rival::Earlier)
     }
 
     #[tokio::test(start_paused = true)]
@@ -117,8 +134,8 @@ mod tests {
             advance(MOMENT).await;
             let gives_up = |own, rival| {
                 let mut rivals = Rivals::new(TIMEOUT);
-                assert!(rivals.grant(rival));
-                rivals.go_first(own, began)
+                assert!(rivals.grant(rival).is_ok());
+                rivals.check(own, began) == Err(Rival::Better)
             };
             assert!(!gives_up(&winner, &loser) && gives_up(&loser, &winner));
         }
@@ -127,10 +144,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_that_has_decided_to_stand_refuses_a_better_rival() {
         let (mut rivals, better) = (Rivals::new(TIMEOUT), request(5, 2, 8));
-        assert!(rivals.stand(&request(5, 3, 7), Instant::now()));
-        assert!(!rivals.grant(&better));
+        assert!(rivals.stand(&request(5, 3, 7), Instant::now()).is_ok());
+        assert_eq!(rivals.grant(&better), Err(Standing));
         advance(TIMEOUT / 2).await;
-        assert!(rivals.grant(&better), "Raft may have ignored the decision");
+        assert!(rivals.grant(&better).is_ok(), "Raft may have ignored the decision");
     }
 
     #[tokio::test(start_paused = true)]

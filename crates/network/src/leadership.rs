@@ -1,0 +1,100 @@
+//! The rules that Tenure adds to openraft's elections. `docs/internals/leadership.md` gives the reason
+//! for each.
+//!
+//! These modules do no I/O, and name the reason for each refusal:
+//!
+//! - [`candidacy`]: when this node may stand.
+//! - [`rivals`]: which of two nodes stands.
+//! - [`suspicion`]: when a follower stops waiting for its leader.
+//! - [`quiet`]: when a leader without a majority lets its followers vote.
+//! - [`timeout`]: the election timeout of the profile `auto`.
+//!
+//! Only [`control`] tells Raft to enable elections, or to begin or accept a transfer of this node's own.
+//!
+//! Other rules stay in their modules, because moving them here would make a cycle:
+//!
+//! | rule | module |
+//! |---|---|
+//! | the settings | `config` |
+//! | admission: no vote before the checks of a start | `node::enter` |
+//! | the veto on a candidate that lacks a committed entry | `raft::identity` |
+//! | the successor of an unhealthy leader | `health::judge::succession` |
+//! | the preferred region | `health::prefer` |
+//! | the dismissal of a leader that has resigned | `autopilot::board` |
+//! | the checks before a transfer, and the successor at a shutdown | `membership::changes` |
+//!
+//! So do the tasks that drive the rules: `raft::leader_watch`, `raft::roles`, `regions::timing` and
+//! `autopilot`.
+
+pub(crate) mod candidacy;
+pub(crate) mod control;
+pub(crate) mod quiet;
+pub(crate) mod rivals;
+pub(crate) mod suspicion;
+pub(crate) mod timeout;
+
+use openraft::raft::{VoteRequest, VoteResponse};
+use parking_lot::Mutex;
+use tenure_storage::TypeConfig;
+use tokio::sync::watch;
+
+use self::candidacy::Candidacy;
+use self::quiet::Quiet;
+use self::rivals::Rivals;
+use self::suspicion::Suspicion;
+use crate::config::Config;
+use crate::time::cluster_time::LastMessage;
+
+/// The state of these rules on one node.
+#[derive(Debug)]
+pub(crate) struct Leadership {
+    pub(crate) candidacy: Candidacy,
+    pub(crate) rivals: Mutex<Rivals>,
+    pub(crate) suspicion: Suspicion,
+    pub(crate) quiet: Quiet,
+    /// The node that last got a pre-vote from this one.
+    candidate: watch::Sender<u64>,
+}
+
+/// Why this node refuses a pre-vote.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error(transparent)]
+    Suspicion(#[from] suspicion::Refusal),
+    #[error(transparent)]
+    Rivals(#[from] rivals::Standing),
+}
+
+impl Leadership {
+    /// `term` is the one in which this node starts.
+    pub(crate) fn new(config: &Config, term: u64) -> Self {
+        Self {
+            candidacy: Candidacy::new(config.election_max, term),
+            rivals: Mutex::new(Rivals::new(config.election_max)),
+            suspicion: Suspicion::default(),
+            quiet: Quiet::new(config.election_max, config.time_to_elect()),
+            candidate: watch::Sender::default(),
+        }
+    }
+
+    /// Grants a pre-vote, or refuses it. `raft` is Raft's own response, and `last` is the latest message
+    /// of a leader.
+    pub(crate) fn grant(
+        &self,
+        request: &VoteRequest<TypeConfig>,
+        raft: &VoteResponse<TypeConfig>,
+        last: Option<LastMessage>,
+    ) -> Result<(), Refusal> {
+        if !raft.vote_granted {
+            self.suspicion.overrule(request, raft, last)?;
+        }
+        self.rivals.lock().grant(request)?;
+        self.candidate.send_replace(request.vote.leader_id.voted_for);
+        Ok(())
+    }
+
+    /// Changes to the candidate of each pre-vote that this node grants.
+    pub(crate) fn watch_candidate(&self) -> watch::Receiver<u64> {
+        self.candidate.subscribe()
+    }
+}
