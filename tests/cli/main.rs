@@ -23,6 +23,7 @@ mod forming;
 mod init;
 mod input;
 mod interrupts;
+mod leadership;
 mod limits;
 mod listing;
 mod lost_log;

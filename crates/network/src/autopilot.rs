@@ -17,8 +17,6 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
-use tenure_api::frame::Change;
-use tenure_api::health::Finding;
 use tenure_api::{Member, MemberRole};
 use tenure_state_machine::placement::PlacementChange;
 use tenure_storage::LogStore;
@@ -36,6 +34,7 @@ use crate::health::topology::Topology;
 use crate::health::{Observed, Verdict};
 use crate::leader::full_disk::FullDisk;
 use crate::leadership::control;
+use crate::leadership::reasons::Resignation;
 use crate::membership::changes::Members;
 use crate::raft::roles::Roles;
 use crate::regions::probes::Measured;
@@ -115,13 +114,8 @@ impl Autopilot {
                 // A resignation does not wait: the action before it may hang for the same reason.
                 let most = if resigns { 2 } else { 1 };
                 if let Some(action) = action.filter(|_| acting.len() < most) {
-                    if let (Action::Resign(to), Some(Finding { reason, .. })) = (action, finding) {
-                        tracing::warn!(
-                            to,
-                            "this node is unhealthy, and transfers leadership: {reason}"
-                        );
-                    }
-                    acting.spawn(act(members.clone(), action));
+                    let reason = finding.map(|finding| finding.reason).unwrap_or_default();
+                    acting.spawn(act(members.clone(), action, facts.term, reason));
                 }
             } else {
                 (commits, backlog, replication) = Default::default();
@@ -249,24 +243,28 @@ fn log_changes(before: &Verdict, now: &Verdict, probed: &ProbedLinks) {
     }
 }
 
-async fn act(members: Members, action: Action) {
+/// `finding` is about this leader, in `term`.
+async fn act(members: Members, action: Action, term: u64, finding: String) {
     let deadline = Instant::now() + members.silent;
     let done: Result<_, Undecided> = async {
-        let change = match action {
-            Action::Resign(to) => Change::Transfer { to },
+        match action {
+            Action::Resign(to) => {
+                let reason = Resignation::Unhealthy(finding);
+                // The followers dismiss this leader even if no transfer can begin.
+                members.dialler.leadership.reasons.resigns(term, to, &reason);
+                members.resign(to, &reason, deadline).await
+            }
             Action::Prefer(to) => {
                 // The time of the move is committed first, so that later leaders also keep the interval.
                 members.place(PlacementChange::Moving, deadline).await?;
-                tracing::info!(to, "leadership moves to a preferred region");
-                Change::Transfer { to }
+                members.resign(to, &Resignation::PreferredRegion, deadline).await
             }
             Action::Promote(first, second) => {
                 let ids = Vec::from_iter([first].into_iter().chain(second));
                 tracing::info!(?ids, "there are too few voters: promoting learners");
-                return members.promote_together(&ids, deadline).await;
+                members.promote_together(&ids, deadline).await
             }
-        };
-        members.change(&change, deadline).await.map(drop)
+        }
     }
     .await;
     if let Err(why) = done {

@@ -10,6 +10,7 @@
 //! - [`timeout`]: the election timeout of the profile `auto`.
 //!
 //! Only [`control`] tells Raft to enable elections, or to begin or accept a transfer of this node's own.
+//! [`reasons`] logs why this node stands or resigns.
 //!
 //! Other rules stay in their modules, because moving them here would make a cycle:
 //!
@@ -29,6 +30,7 @@
 pub(crate) mod candidacy;
 pub(crate) mod control;
 pub(crate) mod quiet;
+pub(crate) mod reasons;
 pub(crate) mod rivals;
 pub(crate) mod suspicion;
 pub(crate) mod timeout;
@@ -40,6 +42,7 @@ use tokio::sync::watch;
 
 use self::candidacy::Candidacy;
 use self::quiet::Quiet;
+use self::reasons::Reasons;
 use self::rivals::Rivals;
 use self::suspicion::Suspicion;
 use crate::config::Config;
@@ -52,6 +55,7 @@ pub(crate) struct Leadership {
     pub(crate) rivals: Mutex<Rivals>,
     pub(crate) suspicion: Suspicion,
     pub(crate) quiet: Quiet,
+    pub(crate) reasons: Reasons,
     /// The node that last got a pre-vote from this one.
     candidate: watch::Sender<u64>,
 }
@@ -73,6 +77,7 @@ impl Leadership {
             rivals: Mutex::new(Rivals::new(config.election_max)),
             suspicion: Suspicion::default(),
             quiet: Quiet::new(config.election_max, config.time_to_elect()),
+            reasons: Reasons::new(term),
             candidate: watch::Sender::default(),
         }
     }

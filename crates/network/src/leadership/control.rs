@@ -8,6 +8,7 @@ use openraft::raft::TransferLeaderRequest;
 use tenure_storage::{Raft, Vote};
 
 use super::Leadership;
+use super::reasons::{Resignation, Standing};
 
 /// Sets whether Raft stands when its election timeout passes.
 pub(crate) fn enable_elections(raft: &Raft, is_enabled: bool) {
@@ -15,13 +16,27 @@ pub(crate) fn enable_elections(raft: &Raft, is_enabled: bool) {
 }
 
 /// Begins to hand this leader's term over to a voter. Returns false if Raft has stopped.
-pub(crate) async fn begin_transfer(raft: &Raft, leadership: &Leadership, to: u64) -> bool {
-    leadership.candidacy.transferring(raft.metrics().borrow_watched().current_term);
+pub(crate) async fn begin_transfer(
+    raft: &Raft,
+    leadership: &Leadership,
+    to: u64,
+    reason: &Resignation,
+) -> bool {
+    let term = raft.metrics().borrow_watched().current_term;
+    leadership.reasons.resigns(term, to, reason);
+    leadership.candidacy.transferring(term);
     raft.trigger().transfer_leader(to).await.is_ok()
 }
 
 /// Makes this node, `own`, stand as if the leader with this `vote` had transferred to it.
-pub(crate) async fn stand(raft: &Raft, vote: Vote, own: u64) {
+pub(crate) async fn stand(
+    raft: &Raft,
+    leadership: &Leadership,
+    vote: Vote,
+    own: u64,
+    reason: Standing,
+) {
+    leadership.reasons.will_stand(vote.leader_id.term + 1, reason);
     forge_transfer(raft, vote, own).await;
 }
 

@@ -18,6 +18,22 @@ use tokio::sync::Notify;
 
 use crate::time::cluster_time::LastMessage;
 
+/// Why this node suspects its leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Evidence {
+    Refusal,
+    Silence,
+}
+
+impl Evidence {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Refusal => "connection refused",
+            Self::Silence => "no response",
+        }
+    }
+}
+
 /// Why Raft's refusal of a pre-vote stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {

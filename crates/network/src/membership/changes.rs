@@ -20,7 +20,7 @@ use tenure_state_machine::placement::{PlacementChange, Preference, Region};
 use tenure_state_machine::{ClusterVersion, Command};
 use tenure_storage::{LogId, Member, Raft, StateStore, TypeConfig};
 use tenure_transport::Connection;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::error::StartError;
@@ -29,6 +29,7 @@ use crate::health::topology::{Step, Topology};
 use crate::leader::propose::Proposer;
 use crate::leader::read_index::ReadIndex;
 use crate::leadership::control;
+use crate::leadership::reasons::Resignation;
 use crate::membership::{copies, enter};
 use crate::participation::{Decision, Facts, Joiner};
 use crate::raft::identity::raise_version;
@@ -80,15 +81,13 @@ impl Members {
             Change::Remove { .. } | Change::Transfer { .. } => Some(&self.leaving),
             Change::Promote { .. } | Change::Prefer(_) => None,
         };
-        let locked = timeout_at(deadline, OptionFuture::from(lock.map(|lock| lock.lock()))).await;
-        let _locked =
-            locked.map_err(|_| retry_later("another change is in progress".to_owned()))?;
+        let _locked = lock_until(lock, deadline).await?;
         match change {
             Change::Add(node) => self.add(node, deadline).await?,
             Change::Join(node) => self.join(node, deadline).await?,
             Change::Promote { id, now } => self.promote(*id, *now, deadline).await?,
             Change::Remove { id } => self.remove(*id, deadline).await?,
-            Change::Transfer { to } => self.transfer(*to, deadline).await?,
+            Change::Transfer { to } => self.transfer(*to, &Resignation::Operator, deadline).await?,
             Change::Finalize => self.finalize(deadline).await?,
             Change::Prefer(prefer) => self.prefer(prefer, deadline).await?,
         }
@@ -309,7 +308,23 @@ impl Members {
         }
     }
 
-    async fn transfer(&self, to: u64, deadline: Instant) -> Result<(), Undecided> {
+    /// Transfers leadership on this node's own decision.
+    pub(crate) async fn resign(
+        &self,
+        to: u64,
+        reason: &Resignation,
+        deadline: Instant,
+    ) -> Result<(), Undecided> {
+        let _locked = lock_until(Some(&self.leaving), deadline).await?;
+        self.transfer(to, reason, deadline).await
+    }
+
+    async fn transfer(
+        &self,
+        to: u64,
+        reason: &Resignation,
+        deadline: Instant,
+    ) -> Result<(), Undecided> {
         if !self.next_voters().contains(&to) {
             return Err(invalid("to", "is not a voter of this cluster"));
         }
@@ -317,7 +332,7 @@ impl Members {
             return Ok(());
         }
         self.wait_for_successor(to, deadline).await?;
-        if !self.begin_transfer(to).await {
+        if !self.begin_transfer(to, reason).await {
             return Err(Undecided::NotProposed);
         }
         let led = self.leader_is(|leader| leader == Some(to));
@@ -330,8 +345,8 @@ impl Members {
     }
 
     /// Returns false if Raft has stopped.
-    async fn begin_transfer(&self, to: u64) -> bool {
-        control::begin_transfer(&self.raft, &self.dialler.leadership, to).await
+    async fn begin_transfer(&self, to: u64, reason: &Resignation) -> bool {
+        control::begin_transfer(&self.raft, &self.dialler.leadership, to, reason).await
     }
 
     /// Raises the cluster version to the newest one that any member knows. All members must know
@@ -439,7 +454,7 @@ impl Members {
             let moved = async {
                 // Raft does not answer while it waits for its disk. If it has stopped, the second
                 // wait ends at once, too.
-                self.begin_transfer(to).await;
+                self.begin_transfer(to, &Resignation::Shutdown).await;
                 self.leader_is(|leader| leader != Some(self.node_id())).await;
             };
             if timeout(limit, moved).await.is_ok() || self.dialler.time.has_successor(term) {
@@ -568,6 +583,14 @@ fn invalid(field: &str, reason: &str) -> Undecided {
         field: Some(field.to_owned()),
         reason: reason.to_owned(),
     })
+}
+
+async fn lock_until(
+    lock: Option<&Arc<Mutex<()>>>,
+    deadline: Instant,
+) -> Result<Option<MutexGuard<'_, ()>>, Undecided> {
+    let locked = timeout_at(deadline, OptionFuture::from(lock.map(|lock| lock.lock()))).await;
+    locked.map_err(|_| retry_later("another change is in progress".to_owned()))
 }
 
 fn retry_later(reason: String) -> Undecided {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Policy};
 use crate::leadership::control;
-use crate::leadership::suspicion::is_from;
+use crate::leadership::suspicion::{Evidence, is_from};
 use crate::raft::send::{Network, PeerDialler};
 use crate::time::cluster_time::LastMessage;
 
@@ -63,14 +63,14 @@ impl Watch {
             let (vote, last) = self.next_doubt().await;
             let leader = vote.leader_id.voted_for;
             let Some(evidence) = self.examine(leader, last).await else { continue };
-            tracing::info!(leader, evidence, "this node suspects the leader");
+            tracing::info!(leader, evidence = evidence.name(), "this node suspects the leader");
             self.dialler.leadership.suspicion.begin(last);
             let end = async {
                 if self.is_replaced(vote, last).await {
                     replaced(leader);
                 }
             };
-            tokio::join!(self.campaign(vote), end);
+            tokio::join!(self.campaign(vote, evidence), end);
         }
     }
 
@@ -112,7 +112,7 @@ impl Watch {
     }
 
     /// Dials the leader until it responds. Otherwise returns the reason to suspect it.
-    async fn examine(&self, leader: u64, last: Option<LastMessage>) -> Option<&'static str> {
+    async fn examine(&self, leader: u64, last: Option<LastMessage>) -> Option<Evidence> {
         let address = self.dialler.identity.addresses.rpc(leader)?;
         let is_refused = async {
             let mut pause = REDIAL;
@@ -129,8 +129,8 @@ impl Watch {
         // Dials that start late get their whole time, because this node may have been stalled itself.
         let left = self.limit.saturating_sub(self.silence().min(self.patience()));
         let evidence = match timeout(left, is_refused).await {
-            Ok(is_refused) => is_refused.then_some("connection refused"),
-            Err(_) => self.suspects_silence.then_some("no response"),
+            Ok(is_refused) => is_refused.then_some(Evidence::Refusal),
+            Err(_) => self.suspects_silence.then_some(Evidence::Silence),
         };
         evidence.filter(|_| self.last_message() == last)
     }
@@ -159,25 +159,26 @@ impl Watch {
     }
 
     /// Asks for pre-votes until this node stands, or the suspicion ends.
-    async fn campaign(&self, vote: Vote) {
+    async fn campaign(&self, vote: Vote, evidence: Evidence) {
         let (mut pause, mut has_stood) = (self.heartbeat / 4, false);
         // Raft shows its new vote only after a sync. Another round would take the vote's connections.
         while !has_stood && self.may_stand(vote) {
-            drop(timeout(self.election_min * 2, self.round(vote, &mut has_stood)).await);
+            let round = self.round(vote, evidence, &mut has_stood);
+            drop(timeout(self.election_min * 2, round).await);
             drop(timeout(pause, self.dialler.leadership.suspicion.is_needed.notified()).await);
             pause = (pause * 2).min(self.election_min / 2);
         }
     }
 
     /// One round of pre-votes. The peers apply the same delays and checks as to Raft's own rounds.
-    async fn round(&self, vote: Vote, has_stood: &mut bool) {
+    async fn round(&self, vote: Vote, evidence: Evidence, has_stood: &mut bool) {
         let (own, leader) = (self.dialler.identity.node_id, vote.leader_id.voted_for);
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let last_log_id = self.raft.data_metrics().borrow_watched().last_log;
         let voters = members.voter_ids().filter(|id| ![own, leader].contains(id));
         let voters = voters.filter_map(|id| Some((id, members.get_node(&id)?.clone())));
         let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, own), last_log_id);
-        let (rivals, began) = (&self.dialler.leadership.rivals, Instant::now());
+        let (leadership, began) = (&self.dialler.leadership, Instant::now());
         let mut responses = FuturesUnordered::new();
         for (id, member) in Vec::from_iter(voters) {
             let mut peer = Network(self.dialler.clone()).new_client(id, &member).await;
@@ -191,9 +192,9 @@ impl Watch {
             let is_majority = |set: &BTreeSet<u64>| (set & &granted).len() * 2 > set.len();
             let has_won = members.get_joint_config().iter().all(is_majority);
             let may_stand = has_won && !*has_stood && self.may_stand(vote);
-            if may_stand && rivals.lock().stand(&request, began).is_ok() {
+            if may_stand && leadership.rivals.lock().stand(&request, began).is_ok() {
                 *has_stood = true;
-                control::stand(&self.raft, vote, own).await;
+                control::stand(&self.raft, leadership, vote, own, evidence.into()).await;
             }
         }
     }

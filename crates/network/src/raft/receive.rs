@@ -23,7 +23,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use openraft::alias::SnapshotOf;
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::VoteRequest;
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use parking_lot::Mutex;
 use tenure_state_machine::Reached;
 use tenure_storage::{Raft, SnapshotMeta, StateStore, TypeConfig, Vote};
@@ -36,6 +36,7 @@ use tokio::time::{Instant, timeout};
 use crate::health::{Details, Report, Verdict};
 use crate::leader::propose::Proposer;
 use crate::leadership::Leadership;
+use crate::leadership::reasons::Standing;
 use crate::raft::envelope::{self, Relayed, Request, Response};
 use crate::raft::guards;
 use crate::raft::identity::Identity;
@@ -356,9 +357,7 @@ impl PeerService {
                 self.pre_vote(request.try_into().map_err(text)?).await?
             }
             PeerMessage::Transfer(request) => {
-                let request = request.try_into().map_err(text)?;
-                let transferred = self.raft.handle_transfer_leader(request).await;
-                PeerAnswer::Transfer(messages::transferred(transferred.map_err(text)?))
+                self.transfer(request.try_into().map_err(text)?).await?
             }
             PeerMessage::SnapshotBegin => {
                 *receiving = Some(Download::begin(&self.state).map_err(text)?);
@@ -399,6 +398,18 @@ impl PeerService {
         }
         response.vote_granted = granted.is_ok();
         Ok(PeerAnswer::Vote(response.into()))
+    }
+
+    async fn transfer(
+        &self,
+        request: TransferLeaderRequest<TypeConfig>,
+    ) -> Result<PeerAnswer, String> {
+        if *request.to_node_id() == self.identity.node_id {
+            let term = request.from_leader().leader_id.term.saturating_add(1);
+            self.leadership.reasons.will_stand(term, Standing::Transfer);
+        }
+        let transferred = self.raft.handle_transfer_leader(request).await;
+        Ok(PeerAnswer::Transfer(messages::transferred(transferred.map_err(text)?)))
     }
 
     async fn install(

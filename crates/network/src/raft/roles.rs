@@ -65,7 +65,7 @@ pub(crate) async fn follow(with: Follow) {
     let mut server = raft.server_metrics();
     let state = &identity.state;
     let mut applied = state.watch_applied();
-    let mut last_leader = None;
+    let mut last_leader: Option<NodeAddress> = None;
     loop {
         let heard_leader = *heard.borrow_and_update();
         let (leads, term, leader, seen) = {
@@ -76,6 +76,9 @@ pub(crate) async fn follow(with: Follow) {
             let heard_id =
                 (heard_leader.term >= now.vote.leader_id.term).then_some(heard_leader.id);
             let id = if is_behind { heard_id } else { now.current_leader.or(heard_id) };
+            if now.vote.leader_id.voted_for == identity.node_id {
+                leadership.reasons.stands(now.vote.leader_id.term, last_leader.is_some());
+            }
             if id.is_some() {
                 leadership.candidacy.settle(heard_leader.term.max(now.vote.leader_id.term));
             }
