@@ -24,7 +24,7 @@
 pub(crate) mod explain;
 pub(crate) mod judge;
 pub(crate) mod log_loss;
-mod prefer;
+pub(crate) mod prefer;
 pub(crate) mod probed;
 pub(crate) mod retention;
 pub(crate) mod space;

@@ -9,7 +9,7 @@ const BETWEEN_MOVES_MS: u64 = 60_000;
 const MARGIN: u64 = 300;
 
 /// The place of a member's region in the operator's list. Lower is better.
-pub(super) fn rank(placement: &Placement, id: u64) -> usize {
+pub(crate) fn rank(placement: &Placement, id: u64) -> usize {
     let Preference::Regions(wanted) = &placement.prefer else { return usize::MAX };
     let region = placement.regions.get(&id);
     wanted.iter().position(|wanted| Some(wanted) == region).unwrap_or(usize::MAX)

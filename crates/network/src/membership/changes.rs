@@ -24,8 +24,8 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::error::StartError;
-use crate::health::Verdict;
 use crate::health::topology::{Step, Topology};
+use crate::health::{Verdict, prefer};
 use crate::leader::propose::Proposer;
 use crate::leader::read_index::ReadIndex;
 use crate::leadership::control;
@@ -55,6 +55,7 @@ pub(crate) struct Members {
     pub(crate) dialler: PeerDialler,
     /// A peer that was silent for this long counts as gone.
     pub(crate) silent: Duration,
+    pub(crate) heartbeat: Duration,
     /// After this silence a follower does not count on its leader any more.
     pub(crate) election_timeout: Duration,
     /// Locked while a node is added, and while the cluster version is raised. So no node joins
@@ -436,17 +437,27 @@ impl Members {
         self.raft.metrics().borrow_watched().state == ServerState::Leader
     }
 
-    /// Transfers leadership to another voter. Tries the voters that have caught up, the healthiest first,
-    /// and waits up to `limit` for each. Returns whether this node has given up leadership.
+    /// Transfers leadership to another voter. Tries the voters that have caught up, the healthiest first
+    /// and then by the preferred region, and waits up to `limit` for each. Returns whether this node has
+    /// given up leadership.
     pub(crate) async fn transfer_to_any(&self, verdict: &Verdict, limit: Duration) -> bool {
         // This node stops in any case, so a doubtful successor is better than none.
         let cut_off = |id| self.risk_after(Step::Transfer(id)).map_or(usize::MAX, |it| it.cut_off);
+        let placement = self.state.placement();
+        // A voter that has missed a heartbeat may be dead, and a transfer to it would cost `limit`.
+        let region = |id, silence| match silence <= self.heartbeat * 2 {
+            true => prefer::rank(&placement, id),
+            false => usize::MAX,
+        };
         let mut voters: Vec<_> = self
             .raft
             .voter_ids()
             .filter(|id| *id != self.node_id())
             .filter(|id| self.check_has("to", *id, self.last_index_minus(BEHIND_TO_LEAD)).is_ok())
-            .filter_map(|id| Some((cut_off(id), verdict.fitness(id), self.silence(id)?, id)))
+            .filter_map(|id| Some((id, self.silence(id)?)))
+            .map(|(id, silence)| {
+                (cut_off(id), verdict.fitness(id), region(id, silence), silence, id)
+            })
             .collect();
         voters.sort_unstable();
         let term = self.raft.metrics().borrow_watched().current_term;

@@ -195,6 +195,7 @@ impl Core {
             proposer: proposer.clone(),
             dialler: dialler.clone(),
             silent: config.silent(),
+            heartbeat: config.heartbeat,
             election_timeout: config.election_max,
             joining: Arc::default(),
             leaving: Arc::default(),

@@ -13,6 +13,7 @@ mod bootstrap;
 mod cluster;
 mod combined;
 mod founders;
+mod leadership;
 mod links;
 mod mtu;
 mod outages;
