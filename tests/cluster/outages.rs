@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use hyper::Method;
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver as _;
 use serde_json::{Value, json};
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Reply};
@@ -161,6 +163,43 @@ async fn a_credential_expires_by_the_own_clock_in_an_outage_and_then_gets_the_re
     cluster.settled().await;
     serve(&cluster, 4).await;
     assert_eq!(all_answer(&expiring, 401).await, Some(()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_credential_expires_at_a_follower_that_is_cut_off_together_with_its_leader() {
+    let mut cluster = ticking(Options { nodes: 5, secured: true, ..Options::default() }).await;
+    let (leader, followers) = (cluster.leader().await, cluster.followers().await);
+    let body = json!({ "role": "monitoring", "expires_in_ms": 30_000 });
+    let created = cluster.http(leader).post("/v1/credentials", body).await.unwrap().json();
+    let access = cluster.ca.as_ref().map(|ca| ca.access(created["credential"].as_str()));
+    let (admin, holder) = (cluster.http(followers[0]), cluster.http(followers[0]).with(access));
+    let status = async || {
+        // A valid credential ends the pause that refusals have earned this address.
+        admin.get("/v1/cluster").await;
+        holder.get("/v1/cluster").await.map(|response| response.status)
+    };
+    eventually("it works", async || (status().await == Some(200)).then_some(())).await;
+
+    for id in &followers[1..] {
+        cluster.crash(*id).await;
+    }
+    // The second round covers an entry that was still being applied in the first.
+    for _ in 0..2 {
+        cluster.clocks.advance(MINUTE);
+        let advanced = std::time::Instant::now();
+        eventually("the follower has the leader's capped time", async || {
+            let metrics = cluster.node(leader).raft().metrics().borrow_watched().clone();
+            let sent = (*metrics.heartbeat?.get(&followers[0])?)?;
+            (advanced.elapsed() > sent.elapsed()).then_some(())
+        })
+        .await;
+    }
+    assert_eq!(status().await, Some(401));
+
+    for id in &followers[1..] {
+        cluster.restart(*id).await;
+    }
+    eventually("it works again", async || (status().await == Some(200)).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

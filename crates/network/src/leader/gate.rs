@@ -129,9 +129,8 @@ impl Gate {
     ) -> Result<Option<&'a Grants>, Refusal> {
         let Authority::Client(principal) = authority else { return Ok(None) };
         let principal = principal.as_ref();
-        // The applied clock stands still in an idle cluster. So a follower needs its estimate.
-        let clock_ms = self.time.estimate_ms().unwrap_or(0);
-        let clock_ms = clock_ms.max(self.state.applied().clock_ms);
+        // The applied clock stands still in an idle cluster, and in an outage.
+        let clock_ms = self.time.credential_ms().max(self.state.applied().clock_ms);
         // The operator's configured credential counts while the cluster has none.
         let is_first = access.is_empty() && self.first_admin.is_some();
         if is_first && principal.is_some_and(|given| self.first_admin.as_ref() == Some(given)) {

@@ -82,6 +82,8 @@ struct State {
     cap_ms: Option<u64>,
     /// The last applied stamp.
     stamp_ms: u64,
+    /// When this node last applied an entry.
+    applied_at: Duration,
     setback: Option<Setback>,
     /// The term and the arrival time of the last accepted message from a leader.
     last_message: Option<LastMessage>,
@@ -293,6 +295,7 @@ impl LeaderTime {
         // Read under the lock, so that no earlier present is larger than the one at this moment.
         let now = self.clock.now();
         let has_resumed = state.move_cap(clock_ms, now);
+        state.applied_at = now;
         if let Some(estimate) = &mut state.estimate
             && estimate.ms_at(now) < clock_ms
         {
@@ -368,6 +371,18 @@ impl LeaderTime {
         let now = self.clock.now();
         let state = self.state.lock();
         state.anchor.or(state.estimate).map(|reading| reading.ms_at(now))
+    }
+
+    /// The time at which this node judges credentials, in milliseconds. It runs on in an outage.
+    ///
+    /// The estimate does not, if a leader without a majority keeps sending capped readings. So with a cap,
+    /// the time since the last applied stamp counts too.
+    pub(crate) fn credential_ms(&self) -> u64 {
+        let now = self.clock.now();
+        let state = self.state.lock();
+        let estimate_ms = state.anchor.or(state.estimate).map(|reading| reading.ms_at(now));
+        let stamp = Reading { term: BOOTSTRAP, ms: state.stamp_ms, at: state.applied_at };
+        estimate_ms.max(state.cap_ms.map(|_| stamp.ms_at(now))).unwrap_or(0)
     }
 
     /// The reading for a message that this node sends as leader of `term`.

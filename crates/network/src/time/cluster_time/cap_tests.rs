@@ -157,3 +157,13 @@ fn a_sleeper_wakes_when_cluster_time_has_come() {
     node.pass(1);
     assert!(has_woken());
 }
+
+#[test]
+fn credentials_age_although_the_leader_sends_capped_readings() {
+    let node = Node::follower();
+    node.pass(60_000);
+    node.hear(4_000);
+    assert_eq!((node.time.credential_ms(), node.time.estimate_ms()), (61_000, Some(4_000)));
+    node.time.applied(4_001);
+    assert_eq!(node.time.credential_ms(), 4_001, "the outage is over");
+}
