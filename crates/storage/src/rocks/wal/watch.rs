@@ -1,8 +1,8 @@
 //! [`LogWatch`] for RocksDB.
 //!
 //! RocksDB needs a log file until all its records are in tables, and says which files those are.
-//! Such a file is lost if its name is gone or has another inode. The newest file is also lost if its
-//! first record has changed. The directory is held by its descriptor, so a rename changes nothing.
+//! Such a file is lost if its name is gone or has another inode, or if its first record has changed.
+//! The directory is held by its descriptor, so a rename changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -33,7 +33,8 @@ pub(crate) struct Watch {
     dir: Dir,
     /// The inode with which each needed log file was first seen, by its number.
     inodes: BTreeMap<u64, u64>,
-    newest: Option<Newest>,
+    /// The needed log files that could be opened, by their numbers.
+    heads: BTreeMap<u64, Head>,
     /// The numbers of files that are named like log files, but are another program's.
     foreign: BTreeSet<u64>,
 }
@@ -67,8 +68,13 @@ impl LogWatch for Watch {
 impl Watch {
     pub(in crate::rocks) fn new(rocks: Arc<Rocks>) -> io::Result<Self> {
         let dir = Dir::new(File::open(rocks.db.path())?)?;
-        let mut watch =
-            Self { rocks, dir, inodes: BTreeMap::new(), newest: None, foreign: BTreeSet::new() };
+        let mut watch = Self {
+            rocks,
+            dir,
+            inodes: BTreeMap::new(),
+            heads: BTreeMap::new(),
+            foreign: BTreeSet::new(),
+        };
         watch.look()?;
         Ok(watch)
     }
@@ -84,12 +90,15 @@ impl Watch {
             }
         }
         self.inodes.retain(|number, _| *number >= first);
+        self.heads.retain(|number, _| self.inodes.contains_key(number));
         let Some(&newest) = self.inodes.keys().last() else {
             return Ok(Some(self.loss(first, "deleted")));
         };
         let mut suspects = BTreeMap::new();
-        if self.has_changed(newest, sequence) {
-            suspects.insert(newest, "truncated or overwritten");
+        for number in Vec::from_iter(self.inodes.keys().copied()) {
+            if self.has_changed(number, (number == newest).then_some(sequence)) {
+                suspects.insert(number, "truncated or overwritten");
+            }
         }
         suspects.extend(self.inodes.iter().filter_map(|(&number, inode)| {
             match listing.get(&name(number)) {
@@ -102,18 +111,16 @@ impl Watch {
         Ok(lost.map(|(number, how)| self.loss(*number, how)))
     }
 
-    /// Whether the newest file has lost its first record. `sequence` is from before the listing in which
-    /// the file was the newest.
-    fn has_changed(&mut self, number: u64, sequence: u64) -> bool {
-        if self.newest.as_ref().is_none_or(|newest| newest.number != number) {
-            self.newest = self.open(&name(number)).ok().map(|file| Newest {
-                number,
-                file,
-                seen_at: self.rocks.db.latest_sequence_number(),
-                first_record: None,
-            });
+    /// Whether a file has lost its first record. Only the newest file has a `sequence`, which is from
+    /// before the listing in which it was the newest.
+    fn has_changed(&mut self, number: u64, sequence: Option<u64>) -> bool {
+        if !self.heads.contains_key(&number)
+            && let Ok(file) = self.open(&name(number))
+        {
+            let seen_at = self.rocks.db.latest_sequence_number();
+            self.heads.insert(number, Head { file, seen_at, first_record: None });
         }
-        self.newest.as_mut().is_some_and(|newest| newest.has_changed(sequence).unwrap_or(false))
+        self.heads.get_mut(&number).is_some_and(|head| head.has_changed(sequence).unwrap_or(false))
     }
 
     /// The number of the oldest log file that RocksDB needs.
@@ -203,18 +210,18 @@ fn name(number: u64) -> String {
     format!("{number:06}.log")
 }
 
-/// The log file that RocksDB writes to.
-struct Newest {
-    number: u64,
+/// The beginning of a log file. Its end proves nothing, because RocksDB trims the zeros there.
+struct Head {
     file: File,
-    /// RocksDB's sequence number after this file was first seen. Later writes are in this file.
+    /// RocksDB's sequence number after this file was first seen. Later writes are in this file, for as
+    /// long as it is the newest.
     seen_at: u64,
     /// Only its part in the first block.
     first_record: Option<Vec<u8>>,
 }
 
-impl Newest {
-    fn has_changed(&mut self, sequence: u64) -> io::Result<bool> {
+impl Head {
+    fn has_changed(&mut self, sequence: Option<u64>) -> io::Result<bool> {
         let mut block = Vec::with_capacity(BLOCK);
         self.file.rewind()?;
         (&self.file).take(BLOCK as u64).read_to_end(&mut block)?;
@@ -222,7 +229,7 @@ impl Newest {
             return Ok(!block.starts_with(record));
         }
         self.first_record = intact(&block, 0).and_then(|(_, end)| Some(block.get(..end)?.to_vec()));
-        Ok(self.first_record.is_none() && sequence > self.seen_at)
+        Ok(self.first_record.is_none() && sequence > Some(self.seen_at))
     }
 }
 

@@ -42,6 +42,16 @@ impl Log {
         self.db.compactor().unwrap().flush().unwrap();
     }
 
+    /// Writes entries until there is a new file. Only their memtable is flushed.
+    fn fill_file(&self) {
+        let older = self.newest();
+        while self.newest() == older {
+            let mut entry = Batch::default();
+            entry.put(Family::Logs, "entry", vec![1; 1 << 20]);
+            self.db.write(entry, Durability::Buffered).unwrap();
+        }
+    }
+
     fn newest(&self) -> PathBuf {
         wal::newest(&self.dir).unwrap().unwrap()
     }
@@ -133,17 +143,51 @@ fn an_older_file_with_the_vote_is_watched_too() {
     let mut log = Log::new();
     log.write(Family::Meta, "vote");
     let older = log.newest();
-    // Only the full memtable is flushed.
-    while log.newest() == older {
-        let mut entry = Batch::default();
-        entry.put(Family::Logs, "entry", vec![1; 1 << 20]);
-        log.db.write(entry, Durability::Buffered).unwrap();
-    }
+    log.fill_file();
     assert_eq!(log.watch.find_loss(), None);
     fs::remove_file(&older).unwrap();
     assert_eq!(log.watch.find_loss().unwrap().file, older);
     log.save().unwrap();
     assert_eq!(log.watch.find_loss(), None);
+}
+
+#[test]
+fn the_vote_outlasts_each_loss_of_an_older_file() {
+    for (how, accident) in ACCIDENTS {
+        let mut log = Log::new();
+        log.write(Family::Meta, "vote");
+        let file = log.newest();
+        log.fill_file();
+        assert_eq!(log.watch.find_loss(), None);
+        accident(&file);
+        assert_eq!(log.watch.find_loss(), Some(Loss { file, how }));
+        log.save().unwrap();
+        assert_eq!(log.watch.find_loss(), None);
+        assert!(log.after_kill().unwrap().get(Family::Meta, b"vote").unwrap().is_some(), "{how}");
+    }
+}
+
+#[test]
+fn an_older_file_whose_zeros_were_trimmed_is_no_loss() {
+    let mut log = Log::new();
+    log.write(Family::Meta, "vote");
+    let older = fs::OpenOptions::new().write(true).open(log.newest()).unwrap();
+    log.fill_file();
+    let length = older.metadata().unwrap().len();
+    for length in [length + 4096, length] {
+        older.set_len(length).unwrap();
+        assert_eq!(log.watch.find_loss(), None);
+    }
+}
+
+#[test]
+fn an_older_file_that_never_had_a_record_is_no_loss() {
+    let mut log = Log::new();
+    let empty = log.dir.join("100000.log");
+    [&empty, &log.dir.join("100001.log")].iter().for_each(|it| fs::write(it, "").unwrap());
+    assert_eq!(log.watch.find_loss(), None);
+    log.write(Family::Meta, "vote");
+    assert_ne!(log.watch.find_loss().unwrap().file, empty);
 }
 
 #[test]
