@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
@@ -168,8 +168,8 @@ fn a_node_without_descriptors_acknowledges_nothing_until_it_has_saved_its_log() 
     crash_and_replay(&mut cluster, &["before", "during"]);
 }
 
-#[test]
-fn a_node_without_space_acknowledges_nothing_until_it_has_saved_its_log() {
+/// A node whose disk is almost full, and whose log was deleted. Also returns the file that fills the disk.
+fn without_space_and_log() -> Option<(Cluster, PathBuf)> {
     let mut cluster = Cluster::with(1, &[("TENURE_MIN_FREE_DISK_MB", "1")]);
     let node = cluster.node(1).clone();
     cluster.kill(1);
@@ -180,7 +180,7 @@ fn a_node_without_space_acknowledges_nothing_until_it_has_saved_its_log() {
         .status()
         .is_ok_and(|it| it.success())
     {
-        return skips::report_skip("this machine has no user namespaces");
+        return None;
     }
     cluster.set_command(1, [mounted, node.command.clone()].concat());
     cluster.restart(1);
@@ -192,8 +192,34 @@ fn a_node_without_space_acknowledges_nothing_until_it_has_saved_its_log() {
     let free = usize::try_from(stat.f_bavail * stat.f_frsize).unwrap();
     fs::write(&filler, vec![1; free - (4 << 20)]).unwrap();
     delete(&current_log(dir));
+    Some((cluster, filler))
+}
+
+#[test]
+fn a_node_without_space_acknowledges_nothing_until_it_has_saved_its_log() {
+    let Some((cluster, filler)) = without_space_and_log() else {
+        return skips::report_skip("this machine has no user namespaces");
+    };
+    let node = cluster.node(1);
     waits_for_remedy(&cluster, "its disk lacks space", || delete(&filler));
     assert_eq!(decided(&node.http, "before").body()["outcome"], "replay");
+}
+
+#[test]
+fn a_node_that_cannot_save_its_log_advises_a_backup_and_exits_with_1() {
+    let Some((mut cluster, _)) = without_space_and_log() else {
+        return skips::report_skip("this machine has no user namespaces");
+    };
+    logs(&cluster, 1, "cannot be saved yet", 1);
+    let home = tempfile::tempdir().unwrap();
+    let backup = home.path().join("tenure.backup");
+    let (code, saved, said) =
+        run(&["backup", "save", text(&backup), "--endpoints", &cluster.endpoints()]);
+    assert_eq!((code, &saved["records"]), (0, &1.into()), "{saved} {said}");
+    let mut process = cluster.take(1);
+    process.signal(Signal::TERM);
+    assert_eq!(process.ends_within(READY_WITHIN).code(), Some(1), "{}", cluster.log(1));
+    assert!(cluster.log(1).contains("first run `tenure backup save`"));
 }
 
 #[test]

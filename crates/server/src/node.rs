@@ -1,8 +1,9 @@
 //! `tenure server`: runs one node until it stops.
 //!
 //! Exit codes: 0 after a signal, 2 if a restart cannot help, as with a wrong configuration, and 1 if the node cannot start or
-//! has to stop. A node stops when it can no longer trust itself: after a disk error, a fatal Raft
-//! error, or any panic. It then logs one line with the reason.
+//! has to stop, or if its log is not saved when it stops. A node stops when it can no longer trust
+//! itself: after a disk error, a fatal Raft error, or any panic. It then logs one line with the
+//! reason.
 //!
 //! A node that was asked to stop and cannot, because its disk hangs, ends after 20 seconds.
 
@@ -45,7 +46,7 @@ use crate::node::admin_socket::AdminSocket;
 use crate::node::config::{Args, Config, LogFormat, Misconfigured};
 use crate::node::log::Log;
 use crate::node::notify::{STOPPING, notify};
-use crate::node::process::ThisProcess;
+use crate::node::process::{ThisProcess, check_saved};
 use crate::node::security::{check_loopback, security};
 use crate::node::signals::ends;
 use crate::node::start::start;
@@ -113,10 +114,11 @@ fn run_node(config: Config, security: Security, process: &Arc<ThisProcess>) -> a
         runtime.worker_threads(config.worker_threads);
     }
     let runtime = runtime.enable_all().build().context("cannot start a runtime")?;
+    let data_dir = config.data_dir.clone();
     let ended = runtime.block_on(serve(config, security, process));
     // All important data is on disk. Closing the databases only shortens the next start.
     runtime.shutdown_timeout(END_WITHIN);
-    ended
+    ended.and_then(|()| check_saved(&data_dir))
 }
 
 pub(crate) fn log_filter(config: &Config) -> anyhow::Result<EnvFilter> {
@@ -163,7 +165,7 @@ async fn serve(
         End::Asked => tracing::info!("stopping; a second signal exits immediately"),
     }
     notify(STOPPING);
-    process.end_after(STOP_WITHIN);
+    process.end_after(STOP_WITHIN, config.data_dir.clone());
     if let Some(serving) = admin_socket {
         serving.abort();
     }
@@ -171,7 +173,7 @@ async fn serve(
         () = node.shutdown() => {}
         _ = ends.recv() => {
             tracing::warn!("stopped without draining");
-            process.end_after(END_WITHIN);
+            process.end_after(END_WITHIN, config.data_dir.clone());
         }
     }
     Ok(())

@@ -12,6 +12,8 @@ pub(crate) const RESTORING: &str = "restoring";
 pub(crate) const LOCK: &str = "LOCK";
 /// A file that says what damage was found in the state.
 pub(crate) const DAMAGED: &str = "DAMAGED";
+/// A file in the log that marks it as having lost a file, until its memtables are flushed.
+pub(crate) const UNSAVED: &str = "UNSAVED";
 /// A file that lists the tables and blob files for which the system has returned an I/O error.
 pub(crate) const IO_ERRORS: &str = "IO_ERRORS";
 /// A directory with a file for each later incarnation that the node has met, named after it.
@@ -23,6 +25,13 @@ pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 /// The suffix of the directory [`beside`] a data directory in which a recovery works.
 pub(crate) const SCRATCH: &str = "recovering";
+
+/// Whether the node of this data directory has lost a file of its log, and has not saved the contents
+/// of that file. Such a directory does not open again.
+#[must_use]
+pub fn has_unsaved_log(dir: &Path) -> bool {
+    dir.join(LOG).join(UNSAVED).exists()
+}
 
 /// `dir` with a suffix: `data/1` becomes `data/1.suffix`.
 pub(crate) fn beside(dir: &Path, suffix: &str) -> PathBuf {

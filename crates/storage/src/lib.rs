@@ -179,7 +179,7 @@ mod tests;
 mod types;
 mod work;
 
-pub use data_dir::DirLock;
+pub use data_dir::{DirLock, has_unsaved_log};
 pub use fail::FailStop;
 pub use log::{EntryTimes, LogLoss, LogStore, LogTimes, SyncedLog};
 pub use observe::{Changes, LogCounters, Observer, StateCounters};

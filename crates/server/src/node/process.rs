@@ -5,6 +5,7 @@
 //! what was acknowledged is on disk, as before a crash.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,6 +17,9 @@ use tenure_network::{Process, ProcessUsage};
 use tokio::time::Instant;
 
 use crate::node::log::Log;
+
+/// The time for a last look at a disk that may hang.
+const LAST_CHECK: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct ThisProcess {
@@ -45,17 +49,37 @@ impl ThisProcess {
 
     /// Ends the process after `limit`, if it has not ended by then. A disk that hangs can block
     /// every thread that waits for it.
-    pub(crate) fn end_after(&self, limit: Duration) {
+    pub(crate) fn end_after(&self, limit: Duration, data_dir: PathBuf) {
         let log = Arc::clone(&self.log);
         std::thread::spawn(move || {
             std::thread::sleep(limit);
             tracing::warn!(
                 "the node did not stop in time, perhaps because its disk hangs: exiting"
             );
+            let saved = check_saved_within(data_dir, LAST_CHECK);
+            if let Err(error) = &saved {
+                tracing::error!("{error}");
+            }
             log.flush();
-            exit(0);
+            exit(saved.is_err().into());
         });
     }
+}
+
+/// Fails if the node would be refused its next start, because its log is not saved.
+pub(crate) fn check_saved(data_dir: &Path) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !tenure_storage::has_unsaved_log(data_dir),
+        "the node has stopped before it could save its log, so its last entries and votes are lost, \
+         and it will not start again. `tenure doctor` prints the next steps"
+    );
+    Ok(())
+}
+
+fn check_saved_within(data_dir: PathBuf, limit: Duration) -> anyhow::Result<()> {
+    let (checked, result) = std::sync::mpsc::channel();
+    std::thread::spawn(move || checked.send(check_saved(&data_dir)));
+    result.recv_timeout(limit).unwrap_or(Ok(()))
 }
 
 impl Process for ThisProcess {

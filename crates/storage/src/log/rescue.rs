@@ -132,7 +132,8 @@ impl Rescuer {
             if reported.replace(obstacle) != Some(obstacle) {
                 tracing::error!(
                     "the log cannot be saved yet, because {obstacle}. Do not stop this node: it \
-                     keeps trying, and acknowledges no entry or vote meanwhile"
+                     keeps trying, and acknowledges no entry or vote meanwhile. If you must stop it, \
+                     first run `tenure backup save`, which still works"
                 );
             }
             is_open = self.pause();

@@ -34,6 +34,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use super::list;
+use crate::data_dir::UNSAVED;
 
 mod fragment;
 #[cfg(test)]
@@ -58,9 +59,6 @@ const MOST_APART: u64 = 1 << 30;
 
 /// The file that has the name of the manifest.
 const CURRENT: &str = "CURRENT";
-
-/// Marks a database that has lost a log file, until its memtables are flushed.
-const UNSAVED: &str = "UNSAVED";
 
 /// The last byte of each record.
 pub(super) const END: u8 = 0xff;
