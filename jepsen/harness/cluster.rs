@@ -160,7 +160,11 @@ impl Cluster {
     /// When they do not come up.
     #[must_use]
     pub fn steady_with(settings: &[(&str, &str)]) -> Self {
-        let timeouts = [("TENURE_ELECTION_MIN_MS", "6000"), ("TENURE_ELECTION_MAX_MS", "7000")];
+        let timeouts = [
+            ("TENURE_ELECTION_MIN_MS", "6000"),
+            ("TENURE_ELECTION_MAX_MS", "7000"),
+            ("TENURE_SILENT_LEADER_TIMEOUT_MS", "0"),
+        ];
         Self::with(3, &[&timeouts, settings].concat())
     }
 

@@ -44,3 +44,15 @@ fn a_node_logs_why_it_stands_or_resigns() {
     stopped.ends_within(READY_WITHIN);
     is_logged(&cluster, "this node is stopping, and transfers leadership");
 }
+
+#[test]
+fn by_default_a_frozen_leader_is_replaced_before_the_election_timeout() {
+    // The silence timeout is then 3 seconds, which a busy machine does not reach by itself.
+    let timeouts = [("TENURE_ELECTION_MIN_MS", "6000"), ("TENURE_ELECTION_MAX_MS", "10000")];
+    let mut cluster = Cluster::with(3, &timeouts);
+    let frozen = cluster.leader();
+    cluster.pause(frozen);
+    is_logged(&cluster, &format!("{STANDS}the leader is silent"));
+    cluster.resume(frozen);
+    is_logged(&cluster, "this node ignores silence for a minute");
+}

@@ -41,6 +41,8 @@ const SLOW_DISK_MAX_US: u64 = 300_000;
 pub(crate) const IDLE_TICK: Duration = Duration::from_secs(2);
 /// Whether the nodes of this run have idle ticks, so that cluster time stops in an outage.
 pub(crate) static HAS_IDLE_TICKS: AtomicBool = AtomicBool::new(false);
+/// Whether the nodes of this run replace a silent leader in `lan`, as `tenure server` does.
+pub(crate) static SUSPECTS_SILENCE: AtomicBool = AtomicBool::new(false);
 
 /// How often a node publishes what it knows of cluster time.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(5);
@@ -131,6 +133,7 @@ impl Machine {
         max_version: ClusterVersion,
     ) -> Self {
         let mut policy = Policy::default();
+        policy.suspect_silence_in_lan = SUSPECTS_SILENCE.load(Ordering::Relaxed);
         if HAS_IDLE_TICKS.load(Ordering::Relaxed) {
             // Runs with short timeouts have short faults, too.
             policy.idle_tick = IDLE_TICK.min(config.election_max * 2);

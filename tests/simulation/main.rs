@@ -24,6 +24,8 @@
 //! - *Clocks* of nodes run up to 9 % too fast or too slow, each at its own rate. They stand still
 //!   while their machine is suspended. Their wall clocks are hours apart at bootstrap.
 //! - *Idle ticks* are on in half of the seeds. Cluster time then stops in an outage.
+//! - *The silence timeout* has the server's default in half of the seeds of `--gray`, `--liveness` and
+//!   `--failover`. Otherwise it is off in `lan`.
 //! - *Randomness* is one stream: see `entropy`.
 //! - *Clients* send single commands over frames to any node, and record a history: see `clients`.
 //! - *Regions* are distant in one run of three, or with `--regions` in all: see `wan`. Such a run also
@@ -225,6 +227,10 @@ fn main() -> ExitCode {
     entropy::begin(seed);
     // In blocks, because some variants need twelve seeds in a row for all their cases.
     machine::HAS_IDLE_TICKS.store(seed / 12 % 2 == 1, Ordering::Relaxed);
+    // The parity of the bits does not repeat with the cases of any variant.
+    let Variant { gray, liveness, failover, .. } = args.variant;
+    let suspects_silence = (gray || liveness || failover) && seed.count_ones() % 2 == 1;
+    machine::SUSPECTS_SILENCE.store(suspects_silence, Ordering::Relaxed);
     // Random state that this thread already has does not depend on the seed: run in a new thread.
     let run = match args.variant {
         Variant { gray: true, .. } => gray::run,

@@ -176,6 +176,10 @@ pub struct Policy {
     /// majority then replaces that leader. Zero turns that off, and the minimum is two heartbeats. The
     /// default is [`Config::election_max`] with [`Profile::Wan`], and otherwise off.
     pub silent_leader_timeout: Option<Duration>,
+    /// With [`Profile::Lan`] and no `silent_leader_timeout`, that timeout is the larger of three heartbeats
+    /// and 30 % of [`Config::election_max`]. If a suspected leader turns out to be alive, this timeout is off
+    /// for a minute. `tenure server` sets this.
+    pub suspect_silence_in_lan: bool,
     /// As a follower, it does not suspect a leader whose port refuses connections.
     pub ignore_refused_connections: bool,
 }
@@ -183,9 +187,21 @@ pub struct Policy {
 impl Policy {
     /// The [`Policy::silent_leader_timeout`] in effect. None if it is off.
     pub(crate) fn silence_limit(&self, config: &Config) -> Option<Duration> {
-        let default = (config.profile == Profile::Wan).then_some(config.election_max);
+        let default = match config.profile {
+            Profile::Lan => self
+                .suspect_silence_in_lan
+                .then(|| (config.heartbeat * 3).max(config.election_max * 3 / 10)),
+            Profile::Wan => Some(config.election_max),
+            Profile::Auto => None,
+        };
         let limit = self.silent_leader_timeout.or(default).filter(|limit| !limit.is_zero())?;
         Some(limit.max(config.heartbeat * 2))
+    }
+
+    /// Whether a false alarm turns that limit off for a while. An operator's own value always holds.
+    pub(crate) fn damps_silence(&self, config: &Config) -> bool {
+        let is_default = self.silent_leader_timeout.is_none();
+        is_default && self.suspect_silence_in_lan && config.profile == Profile::Lan
     }
 }
 
@@ -274,5 +290,24 @@ mod tests {
         assert_eq!(limit(Profile::Wan, 700, None), Some(1400));
         assert_eq!(limit(Profile::Wan, 100, Some(0)), None);
         assert_eq!(limit(Profile::Lan, 100, Some(300)), Some(300));
+    }
+
+    #[test]
+    fn the_servers_default_is_damped_and_applies_only_to_lan() {
+        let limit = |profile, [heartbeat, election_max]: [u64; 2], setting: Option<u64>| {
+            let [heartbeat, election_max] = [heartbeat, election_max].map(Duration::from_millis);
+            let config = Config { profile, heartbeat, election_max, ..Config::default() };
+            let silent_leader_timeout = setting.map(Duration::from_millis);
+            let policy =
+                Policy { silent_leader_timeout, suspect_silence_in_lan: true, ..Policy::default() };
+            (policy.silence_limit(&config).map(ms), policy.damps_silence(&config))
+        };
+        assert_eq!(limit(Profile::Lan, [100, 1000], None), (Some(300), true));
+        assert_eq!(limit(Profile::Lan, [200, 1000], None), (Some(600), true));
+        assert_eq!(limit(Profile::Lan, [100, 7000], None), (Some(2100), true));
+        assert_eq!(limit(Profile::Lan, [100, 1000], Some(300)), (Some(300), false));
+        assert_eq!(limit(Profile::Lan, [100, 1000], Some(0)), (None, false));
+        assert_eq!(limit(Profile::Wan, [400, 3000], None), (Some(3000), false));
+        assert_eq!(limit(Profile::Auto, [400, 1000], None), (None, false));
     }
 }

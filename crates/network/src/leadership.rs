@@ -6,6 +6,7 @@
 //! - [`candidacy`]: when this node may stand.
 //! - [`rivals`]: which of two nodes stands.
 //! - [`suspicion`]: when a follower stops waiting for its leader.
+//! - [`damping`]: when it ignores silence, after a false alarm.
 //! - [`quiet`]: when a leader without a majority lets its followers vote.
 //! - [`timeout`]: the election timeout of the profile `auto`.
 //!
@@ -29,6 +30,7 @@
 
 pub(crate) mod candidacy;
 pub(crate) mod control;
+pub(crate) mod damping;
 pub(crate) mod quiet;
 pub(crate) mod reasons;
 pub(crate) mod rivals;

@@ -5,16 +5,20 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
 use openraft::raft::VoteRequest;
+use parking_lot::Mutex;
 use tenure_storage::{Raft, Vote};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Policy};
 use crate::leadership::control;
+use crate::leadership::damping::Damping;
 use crate::leadership::suspicion::{Evidence, is_from};
 use crate::raft::send::{Network, PeerDialler};
 use crate::time::cluster_time::LastMessage;
@@ -29,10 +33,14 @@ pub(crate) struct Watch {
     stopping: CancellationToken,
     heartbeat: Duration,
     election_min: Duration,
+    election_max: Duration,
     suspects_refusal: bool,
-    suspects_silence: bool,
-    /// The silence at which the dials end.
-    limit: Duration,
+    /// The silence timeout. None if it is off.
+    silence_limit: Option<Duration>,
+    /// Whether a false alarm turns that timeout off for a while.
+    is_damped: bool,
+    damping: Mutex<Damping>,
+    has_suspect: Notify,
 }
 
 impl Watch {
@@ -43,35 +51,84 @@ impl Watch {
         config: &Config,
         policy: &Policy,
     ) -> Option<Self> {
-        let silence = policy.silence_limit(config);
         let watch = Self {
             raft,
             dialler,
             stopping,
             heartbeat: config.heartbeat,
             election_min: config.election_min,
+            election_max: config.election_max,
             suspects_refusal: !policy.ignore_refused_connections,
-            suspects_silence: silence.is_some(),
-            limit: silence.unwrap_or(config.election_max),
+            silence_limit: policy.silence_limit(config),
+            is_damped: policy.damps_silence(config),
+            damping: Mutex::default(),
+            has_suspect: Notify::new(),
         };
-        (watch.suspects_refusal || watch.suspects_silence).then_some(watch)
+        (watch.suspects_refusal || watch.silence_limit.is_some()).then_some(watch)
     }
 
     /// Calls `replaced` with the ID of each suspected leader whose term then ends.
     pub(crate) async fn run(self, replaced: impl Fn(u64)) {
+        tokio::join!(self.watch_leader(replaced), self.watch_suspects());
+    }
+
+    async fn watch_leader(&self, replaced: impl Fn(u64)) {
         loop {
             let (vote, last) = self.next_doubt().await;
             let leader = vote.leader_id.voted_for;
             let Some(evidence) = self.examine(leader, last).await else { continue };
             tracing::info!(leader, evidence = evidence.name(), "this node suspects the leader");
             self.dialler.leadership.suspicion.begin(last);
+            if self.is_damped && evidence == Evidence::Silence {
+                self.damping.lock().suspect(leader);
+                self.has_suspect.notify_one();
+            }
             let end = async {
                 if self.is_replaced(vote, last).await {
                     replaced(leader);
+                } else {
+                    self.heard(leader);
                 }
             };
             tokio::join!(self.campaign(vote, evidence), end);
         }
+    }
+
+    /// Dials the nodes that were suspected of silence, because a deposed leader sends no append.
+    async fn watch_suspects(&self) {
+        let dial = |id| async move {
+            let Some(address) = self.dialler.identity.addresses.rpc(id) else { return };
+            if self.dialler.dial(id, &address).await.is_ok() {
+                self.heard(id);
+            }
+        };
+        loop {
+            let suspects = self.damping.lock().suspects();
+            if suspects.is_empty() {
+                self.has_suspect.notified().await;
+            } else {
+                tokio::join!(join_all(suspects.into_iter().map(dial)), sleep(self.heartbeat));
+            }
+        }
+    }
+
+    fn heard(&self, id: u64) {
+        if self.damping.lock().heard(id) {
+            tracing::info!(
+                node = id,
+                "a node that seemed silent is alive, so this node ignores silence for a minute"
+            );
+        }
+    }
+
+    /// The silence timeout that is in effect now.
+    fn silence_limit(&self) -> Option<Duration> {
+        self.silence_limit.filter(|_| !self.damping.lock().ignores_silence())
+    }
+
+    /// The silence at which the dials end.
+    fn limit(&self) -> Duration {
+        self.silence_limit().unwrap_or(self.election_max)
     }
 
     fn vote(&self) -> Vote {
@@ -88,7 +145,7 @@ impl Watch {
 
     /// The silence at which the dials start. A heartbeat that is only just due starts none.
     fn patience(&self) -> Duration {
-        (self.limit / 2).max(self.heartbeat * 5 / 4)
+        (self.limit() / 2).max(self.heartbeat * 5 / 4)
     }
 
     /// Waits until this node votes and follows a leader whose connection has ended, or that is silent.
@@ -127,10 +184,10 @@ impl Watch {
             false
         };
         // Dials that start late get their whole time, because this node may have been stalled itself.
-        let left = self.limit.saturating_sub(self.silence().min(self.patience()));
+        let left = self.limit().saturating_sub(self.silence().min(self.patience()));
         let evidence = match timeout(left, is_refused).await {
             Ok(is_refused) => is_refused.then_some(Evidence::Refusal),
-            Err(_) => self.suspects_silence.then_some(Evidence::Silence),
+            Err(_) => self.silence_limit().map(|_| Evidence::Silence),
         };
         evidence.filter(|_| self.last_message() == last)
     }
