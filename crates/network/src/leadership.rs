@@ -10,7 +10,7 @@
 //! - [`quiet`]: when a leader without a majority lets its followers vote.
 //! - [`timeout`]: the election timeout of the profile `auto`.
 //!
-//! Only [`control`] tells Raft to enable elections, or to begin or accept a transfer of this node's own.
+//! Only [`control`] enables elections, or begins or forges a transfer.
 //! [`reasons`] logs why this node stands or resigns.
 //!
 //! Other rules stay in their modules, because moving them here would make a cycle:

@@ -30,8 +30,8 @@ storage:
   className: ""
 # Further settings of `tenure server`, like `profile: wan`, `expire_in_outages: true` or
 # `max_result_size: ["*=16KiB"]`.
-# With a service mesh whose sidecars restart, consider `ignore_refused_connections: true`. To replace a
-# frozen leader sooner, set `silent_leader_timeout_ms`.
+# With a service mesh whose sidecars restart, consider `ignore_refused_connections: true`. If CPU limits
+# pause the leader for over 300 ms, raise `silent_leader_timeout_ms`.
 settings: {}
 # `file` is audit.log on each node's volume. `stdout` is for your log collector.
 auditLog: file
