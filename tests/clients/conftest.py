@@ -46,6 +46,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         metafunc.parametrize("subject", chosen(metafunc.config))
     if "trial" in metafunc.fixturenames:
         trials = list(catalog.trials(chosen(metafunc.config)))
+        if os.environ.get("TENURE_TEST_SHORT"):
+            trials = catalog.sample(trials)
         # A worker runs one cluster at a time, so the trials of a cluster stay together.
         trials.sort(key=lambda trial: trial.scenario.get("cluster", ""))
         metafunc.parametrize("trial", trials, ids=lambda trial: trial.name)

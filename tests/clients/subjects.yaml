@@ -171,6 +171,7 @@ run:
     lock/library: it is a command, with exit codes and signals, and without close, holders or keep
     lock/see-throw: --lock-only releases after any exit code
     send-timeout: *no-flag
+    keep-connection: each call is a process, which opens its own connection
     close: the process exits when its call ends
     outlive-lease: it stops a command whose lease is lost
     keep-only-errors: --on-failure=keep also keeps the lease after a signal

@@ -27,6 +27,7 @@ HANG_UP = (("ending", "hang up"),)
 ALWAYS = (
     Case("lock", (("unreachable", "outage"),)),
     Case("lock", (("acquiring", "late copy"),)),
+    Case("once", (("acquiring", "late copy"),), "throw"),
     Case("lock", (("acquiring", "stall"), ("acquiring", "close"))),
     Case("lock", (("action", "max_hold"),)),
     Case("middleware", then="break", response="late sized stream"),

@@ -56,6 +56,8 @@ class Link:
         self._queue: list[Held] = []
         self.sent = Counter[str]()
         self.answered = Counter[str]()
+        self.others = 0
+        """How many requests were no commands, such as probes."""
         self.peak_connections = 0
 
     def wait_until(self, what: str, condition: Callable[[], object]) -> None:
@@ -181,6 +183,7 @@ class Link:
             self._clients[connection.client] = connection
             # The client of another test may still send to this port.
             if request.op not in KINDS or self._scope not in request.data:
+                self.others += request.op not in KINDS
                 connection.node.sendall(request.data)
                 return
             kind = KINDS[request.op]

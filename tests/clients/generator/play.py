@@ -119,6 +119,14 @@ class GeneratedPlay(Play):
     def do_copy(self, kind: str) -> None:
         self.copies.append(self.link.held[kind])
 
+    def do_delay_first_acquire(self, _: Fields) -> None:
+        """The intercepted acquire is copied, its connection breaks, and its resend passes."""
+        self.do_held("acquire")
+        self.do_copy("acquire")
+        self.do_cut("acquire")
+        self.do_held("acquire")
+        self.do_recover("acquire")
+
     def do_deliver_copies(self, _: Fields) -> None:
         for held in self.copies:
             self.link.deliver(held)
@@ -136,6 +144,21 @@ class GeneratedPlay(Play):
             if self.link.sent["heartbeat"] == before:
                 return
         raise Failure("the heartbeats go on")
+
+    def do_only_commands(self, delay_ms: int) -> None:
+        """A call whose acquire takes this long sends only its commands. The first call opens
+        connections, and a busy machine can delay any response, so further calls try."""
+        for number, _ in enumerate(polls()):
+            before = self.link.others
+            self.do_intercept(["acquire"])
+            self.do_start({"key": f"k{number}"})
+            self.do_held("acquire")
+            self.do_pause(delay_ms)
+            self.do_recover("acquire")
+            expect({"outcome": "ran"}, self.run_actions("a", "return", []))
+            if self.link.others == before:
+                return
+        raise Failure("each call has sent further requests")
 
     def do_returned(self, within_ms: int) -> None:
         self.await_end("a", within_ms / 1000 + self.slack)

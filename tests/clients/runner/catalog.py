@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -20,7 +21,7 @@ VARIABLES = {"large": f'"{"x" * 900_000}"', "too_large": f'"{"x" * 2 * 1024 * 10
 VARIABLES |= {"10 kB": "0123456789" * 1000, "200 kB": "0123456789" * 20_000}
 VARIABLES |= {"longest key": "😀" * 255, "10 kB of JSON": f'"{"x" * 10_000}"'}
 FIELDS = {"name", "wrappers", "needs", "lacks", "cases", "each", "steps"}
-FIELDS |= {"cluster", "client", "serve", "across", "databases"}
+FIELDS |= {"cluster", "client", "serve", "across", "databases", "play", "sampled"}
 
 
 @dataclass(frozen=True)
@@ -76,7 +77,7 @@ def trials(subjects: list[str]) -> Iterator[Trial]:
         for name, case in _cases(scenario)
     ]
     for wrapper, (name, case) in itertools.product(wrappers, cases):
-        if wrapper.kind not in (ALL if case["wrappers"] == "all" else case["wrappers"]):
+        if wrapper.kind not in _kinds(case["wrappers"], wrapper.subject):
             continue
         if "lacks" in case and not excuse_of(wrapper, [case["lacks"]]):
             continue
@@ -90,6 +91,27 @@ def trials(subjects: list[str]) -> Iterator[Trial]:
             for group in _target_groups(case, wrapper, other):
                 label = " ".join(group[0]) if len(group) == 1 else "all databases"
                 yield Trial(f"{title}, {label}", case, wrapper, other, excuse, group)
+
+
+def _kinds(named: str | list[str], subject: str) -> Sequence[str]:
+    if named == "one":
+        is_library = not excuse_of(Wrapper(subject, "once"), [])
+        return ("once", "run") if is_library else ("middleware",)
+    return ALL if named == "all" else named
+
+
+def sample(trials: list[Trial]) -> list[Trial]:
+    """The trials of a short run. Each ``sampled`` case has one, and the subjects take turns."""
+    kept = [trial for trial in trials if not trial.scenario.get("sampled")]
+    cases: dict[int, list[Trial]] = {}
+    for trial in trials:
+        if trial.scenario.get("sampled") and not trial.excuse:
+            cases.setdefault(id(trial.scenario), []).append(trial)
+    turns = Counter[str]()
+    for players in cases.values():
+        kept.append(min(players, key=lambda trial: turns[trial.wrapper.subject]))
+        turns[kept[-1].wrapper.subject] += 1
+    return kept
 
 
 def targets(wrapper: Wrapper) -> list[Target]:

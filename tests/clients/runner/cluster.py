@@ -18,6 +18,10 @@ from tenure import testing
 class Cluster:
     variables: Mapping[str, str] = MappingProxyType({})
     """What its clients need in their environment."""
+    is_spent = False
+    """Whether the next trial needs a new cluster."""
+    launcher: tuple[str, ...] = ()
+    """The command that starts its clients, if they need one."""
 
     def __init__(self, binary: str, nodes: int = 1) -> None:
         # While time stands still, only an abandon can leave a lease with no time left.
@@ -27,11 +31,16 @@ class Cluster:
     def stop(self) -> None:
         self._dev.__exit__()
 
+    def _connect(self) -> tuple[http.client.HTTPConnection, dict[str, str]]:
+        """A connection to the first node, and the headers that its requests need."""
+        return http.client.HTTPConnection(self.http[0], timeout=judge.PATIENCE), {}
+
     def ask(self, method: str, path: str, body: Any = None) -> tuple[int, Fields]:
-        connection = http.client.HTTPConnection(self.http[0], timeout=judge.PATIENCE)
+        connection, login = self._connect()
         try:
             text = None if body is None else json.dumps(body)
-            connection.request(method, f"/v1/{path}", text, {"Content-Type": "application/json"})
+            headers = {"Content-Type": "application/json", **login}
+            connection.request(method, f"/v1/{path}", text, headers)
             answer = connection.getresponse()
             return answer.status, json.loads(answer.read() or "{}")
         finally:

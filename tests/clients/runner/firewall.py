@@ -12,7 +12,8 @@ from pathlib import Path
 
 class Firewall:
     def __init__(self, target: str, allowed: Collection[int]) -> None:
-        self._target, self._allowed = int(target.rpartition(":")[2]), allowed
+        host, _, port = target.rpartition(":")
+        self._target, self._allowed = (host, int(port)), allowed
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._port = self._listener.getsockname()[1]
         self.address = f"127.0.0.1:{self._port}"
@@ -31,7 +32,7 @@ class Firewall:
     def _serve(self, caller: socket.socket, port: int) -> None:
         with caller, suppress(OSError):
             if self._is_allowed(port):
-                with socket.create_connection(("127.0.0.1", self._target)) as target:
+                with socket.create_connection(self._target) as target:
                     _carry({caller: target, target: caller})
             else:
                 while caller.recv(65536):

@@ -58,7 +58,8 @@ class Play:
 
     def with_story(self, failure: Exception) -> Failure:
         story = [f"{who} {brief(what)}" for who, what in self.inbox.story[-40:]]
-        return Failure("\n".join([str(failure), *story]))
+        kind = type(failure) if isinstance(failure, Failure) else Failure
+        return kind("\n".join([str(failure), *story]))
 
     def dismiss_calls(self) -> None:
         self.inbox.close()

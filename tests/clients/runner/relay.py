@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import itertools
 import socket
 import threading
+import time
 from contextlib import suppress
 
 
 class Relay:
     def __init__(self, target: str) -> None:
-        host, _, port = target.rpartition(":")
-        self._target = (host, int(port))
+        self._targets = itertools.cycle([target])
+        self.delay = 0.0
+        """Seconds by which it delays each direction."""
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
         self._sockets = [self._listener]
@@ -52,9 +55,9 @@ class Relay:
                 self._connect(self._listener.accept()[0])
 
     def _connect(self, caller: socket.socket) -> None:
-        node = socket.socket()
+        node, (host, _, port) = socket.socket(), next(self._targets).rpartition(":")
         with self._lock:
-            if not self._sockets or node.connect_ex(self._target) != 0:
+            if not self._sockets or node.connect_ex((host, int(port))) != 0:
                 caller.close()
                 node.close()
                 return
@@ -74,8 +77,21 @@ class Relay:
             while (data := source.recv(1 << 16)) and self.forwards(data, is_request):
                 if self._only is None or source in self._only:
                     self._passes.wait()
+                time.sleep(self.delay)
                 sink.sendall(data)
         _end(sink)
+
+
+class Balancer(Relay):
+    """A TCP load balancer without health checks. At first, it uses only its first target."""
+
+    def __init__(self, targets: list[str]) -> None:
+        super().__init__(targets[0])
+        self._all = targets
+
+    def rotate(self) -> None:
+        """From now on, connections go to each target in turn."""
+        self._targets = itertools.cycle(self._all)
 
 
 def _end(connection: socket.socket) -> None:

@@ -16,7 +16,9 @@ from runner.driver import Driver
 from runner.inbox import Inbox
 from runner.judge import Fields
 from runner.middleware import Middleware
+from runner.names import NamedNodes
 from runner.nginx import BehindGateway
+from runner.nodes import QUICK, Nodes
 from runner.one_address import OneAddress
 from runner.processes import Processes
 from runner.regions import Regions
@@ -29,6 +31,10 @@ CLUSTERS: dict[str, Callable[[str], Cluster]] = {
     "one node": Cluster,
     "three nodes": lambda binary: Cluster(binary, 3),
     "three processes": Processes,
+    "reachable nodes": lambda binary: Nodes(binary, flags=QUICK),
+    "hidden nodes": lambda binary: Nodes(binary, fronts="firewalls", flags=QUICK),
+    "hidden nodes with names": NamedNodes,
+    "nodes behind relays": lambda binary: Nodes(binary, fronts="relays"),
     "released": lambda _: Released(os.environ["TENURE_RELEASED_BIN"]),
     "gateway": BehindGateway,
     "strict gateway": lambda binary: BehindGateway(binary, "client_max_body_size 2k;"),
@@ -43,7 +49,7 @@ class Stage:
     def __init__(self, binary: str, commands: dict[str, str]) -> None:
         self.binary, self.commands = binary, commands
         self._clusters: dict[str, Cluster] = {}
-        self._drivers: dict[str, Driver] = {}
+        self._drivers: dict[tuple[str, bool], Driver] = {}
         self._starting = threading.Lock()
         self._databases: dict[str, Database] = {}
 
@@ -67,7 +73,7 @@ class Stage:
     def cluster(self, kind: str) -> Cluster:
         """Stops the other clusters, because idle nodes use CPU. Three nodes serve one trial."""
         for name in list(self._clusters):
-            if name != kind or name == "three nodes":
+            if name != kind or name == "three nodes" or self._clusters[name].is_spent:
                 self._clusters.pop(name).stop()
         if kind not in self._clusters:
             self._clusters[kind] = CLUSTERS[kind](self.binary)
@@ -88,13 +94,14 @@ class Stage:
         return [word.format(**places) for word in shlex.split(command)]
 
     def driver(self, subject: str, cluster: Cluster) -> Driver:
-        if subject not in self._drivers or self._drivers[subject].process.poll() is not None:
+        name = subject, bool(cluster.launcher)
+        if name not in self._drivers or self._drivers[name].process.poll() is not None:
             # A credential or a region in the environment is for another cluster.
             environment = {n: v for n, v in os.environ.items() if not n.startswith("TENURE_")}
             environment |= cluster.variables
             environment["PYTHONPATH"] = str(ROOT / "../../clients/python/src")
-            self._drivers[subject] = Driver(self.command(subject), environment)
-        return self._drivers[subject]
+            self._drivers[name] = Driver([*cluster.launcher, *self.command(subject)], environment)
+        return self._drivers[name]
 
     def caller(
         self, wrapper: Wrapper, cluster: Cluster, inbox: Inbox, scope: str, scenario: Fields
@@ -102,7 +109,8 @@ class Stage:
         settings = scenario.get("client", {})
         if wrapper.subject == "run":
             command = LockCommand if wrapper.kind == "lock" else Command
-            return command(cluster, inbox, scope, self.command(wrapper.subject), settings)
+            program = [*cluster.launcher, *self.command(wrapper.subject)]
+            return command(cluster, inbox, scope, program, settings)
         with self._starting:
             driver = self.driver(wrapper.subject, cluster)
         make = CLIENTS.get(wrapper.kind, Client)

@@ -1,0 +1,152 @@
+"""Real nodes, each in a process of its own, and optionally behind firewalls or relays."""
+
+from __future__ import annotations
+
+import os
+import signal
+import ssl
+import subprocess
+import tempfile
+from collections.abc import Sequence
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPConnection, HTTPSConnection
+from pathlib import Path
+from typing import Literal
+
+from runner import judge
+from runner.cluster import Cluster
+from runner.firewall import Firewall
+from runner.judge import START_UP, Failure, polls
+from runner.ports import free_address, listens
+from runner.relay import Relay
+
+STEADY = ("--silent-leader-timeout-ms=0", "--election-min-ms=1500", "--election-max-ms=2500")
+"""A busy machine causes no election."""
+QUICK = ("--silent-leader-timeout-ms=300",)
+
+
+class Nodes(Cluster):
+    """The nodes advertise the addresses of their ``fronts``, if they have any. Clients hear nothing
+    from a firewall, so they cannot follow the leader. With ``hosts``, all use the same ports."""
+
+    def __init__(
+        self,
+        binary: str,
+        count: int = 3,
+        *,
+        fronts: Literal["firewalls", "relays"] | None = None,
+        hosts: Sequence[str] = (),
+        flags: Sequence[str] = STEADY,
+        secured: bool = False,
+    ) -> None:
+        self.binary, self.secured = binary, secured
+        self.environment = {"PATH": os.environ["PATH"]}
+        self.bound = {node: (free_address(), free_address()) for node in range(1, count + 1)}
+        """Where each node listens for HTTP and RPC."""
+        http, rpc = (address.rpartition(":")[2] for address in self.bound[1])
+        self.bound |= {n: (f"{it}:{http}", f"{it}:{rpc}") for n, it in enumerate(hosts, 1)}
+        self.relays: dict[str, Relay] = {}
+        """The relay in front of each bound address."""
+        self._nodes: dict[int, subprocess.Popen[bytes]] = {}
+        self._pids: set[int] = set()
+        self._frozen: set[int] = set()
+        self._stack = ExitStack()
+        with self._stack:
+            self.folder = Path(self._stack.enter_context(tempfile.TemporaryDirectory()))
+            self.advertised = {
+                node: (self._front(fronts, http, set()), self._front(fronts, rpc, self._pids))
+                for node, (http, rpc) in self.bound.items()
+            }
+            self._start(flags)
+            self._use(1)
+            self._stack = self._stack.pop_all()
+
+    def stop(self) -> None:
+        self._stack.close()
+
+    def advance(self, ms: int) -> None:
+        """Time passes by itself."""
+
+    def heal(self) -> None:
+        while self._frozen:
+            self._nodes[self._frozen.pop()].send_signal(signal.SIGCONT)
+        for relay in self.relays.values():
+            relay.delay = 0.0
+
+    def freeze(self, node: int) -> None:
+        self.is_spent = True
+        self._frozen.add(node)
+        self._nodes[node].send_signal(signal.SIGSTOP)
+
+    def kill(self, node: int) -> None:
+        self._pids.discard(self._nodes[node].pid)
+        self._nodes[node].kill()
+        self._nodes[node].wait()
+
+    def leader(self) -> int:
+        """Waits until all running nodes name one of them as the leader. ``ask`` then goes there."""
+        running = {n for n, it in self._nodes.items() if it.poll() is None} - self._frozen
+        for _ in polls(START_UP):
+            with suppress(OSError):
+                named = set(map(self._leader_seen_by, running))
+                if len(named) == 1 and named <= running:
+                    self._use(leader := named.pop())
+                    return leader
+        raise Failure("the nodes do not agree on a leader")
+
+    def term(self) -> int:
+        return int(self.must("GET", "cluster")["term"])
+
+    def run(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[bytes]:
+        return subprocess.run(
+            [self.binary, *arguments],
+            cwd=self.folder,
+            env=self.environment | variables,
+            capture_output=True,
+            timeout=START_UP,
+            check=False,
+        )
+
+    def _connect(self) -> tuple[HTTPConnection, dict[str, str]]:
+        if not self.secured:
+            return super()._connect()
+        tls = ssl.create_default_context(cafile=self.folder / "cluster/ca.crt")
+        credential = (self.folder / "cluster/admin.credential").read_text().strip()
+        connection = HTTPSConnection(self.http[0], timeout=judge.PATIENCE, context=tls)
+        return connection, {"Authorization": f"Bearer {credential}"}
+
+    def _leader_seen_by(self, node: int) -> int:
+        self._use(node)
+        return int((self.ask("GET", "cluster")[1].get("leader") or {"id": 0})["id"])
+
+    def _use(self, node: int) -> None:
+        self.http, self.rpc = ([address] for address in self.bound[node])
+
+    def _front(self, kind: str | None, target: str, allowed: set[int]) -> str:
+        if kind == "firewalls":
+            return self._stack.enter_context(closing(Firewall(target, allowed))).address
+        if kind == "relays":
+            self.relays[target] = self._stack.enter_context(closing(Relay(target)))
+            return self.relays[target].address
+        return target
+
+    def _start(self, shared: Sequence[str]) -> None:
+        members = [f"{node}={http},{rpc}" for node, (http, rpc) in self.advertised.items()]
+        if self.secured:
+            flags = ["--out=cluster", "--host=tenure.example.com"]
+            self.run("init", *flags, *(f"--node={it}" for it in members)).check_returncode()
+        for node, (http, rpc) in self.bound.items():
+            flags = [f"--bind-http={http}", f"--bind-rpc={rpc}", "--log-level=warn"]
+            flags += ["--min-free-disk-mb=0", *shared]
+            if self.secured:
+                flags += [f"--config=cluster/node-{node}/tenure.toml"]
+            else:
+                told_http, told_rpc = self.advertised[node]
+                flags += [f"--id={node}", f"--http={told_http}", f"--rpc={told_rpc}"]
+                flags += [f"--data-dir={node}", *(f"--bootstrap={it}" for it in members)]
+            command = [self.binary, "server", *flags]
+            self._nodes[node] = subprocess.Popen(command, cwd=self.folder, env=self.environment)
+            self._pids.add(self._nodes[node].pid)
+            self._stack.callback(self.kill, node)
+        for http, _ in self.bound.values():
+            assert any(listens(http) for _ in polls(START_UP)), "a node did not start"
