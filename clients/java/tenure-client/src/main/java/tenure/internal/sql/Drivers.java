@@ -44,7 +44,8 @@ public final class Drivers {
         value = value == null ? null : value.getClass().getMethod(getter).invoke(value);
       }
       return Optional.ofNullable(value);
-    } catch (ReflectiveOperationException | SQLException anotherDriver) {
+    } catch (ReflectiveOperationException | SQLException | ClassCastException anotherDriver) {
+      // SQLite's unwrap is a plain cast.
       return Optional.empty();
     }
   }
