@@ -148,9 +148,9 @@ final class Attempt {
     }
   }
 
-  /** After the release of a lock, a late copy of its acquire would take it again. */
-  void released() {
-    if (options.lock != null && sends.wasInDoubt()) {
+  /** The attempt holds no lease, but a late copy of its acquire could still take the record. */
+  void holdsNothing() {
+    if (sends.wasInDoubt()) {
       withdraw();
     }
   }

@@ -34,7 +34,11 @@ final class Claim {
               return attempt.start(
                   trace,
                   (same, limits) ->
-                      cluster.commands.acquire(same, limits, true).thenCompose(this::answered));
+                      cluster
+                          .commands
+                          .acquire(same, limits, true)
+                          .exceptionally(this::heldByAnother)
+                          .thenCompose(this::answered));
             });
   }
 
@@ -59,6 +63,21 @@ final class Claim {
     throw leased instanceof Replay replay
         ? new AlreadyCompleteException(replay)
         : new InProgressException((InProgress) leased);
+  }
+
+  /**
+   * A resend has found the record in progress. An earlier send may still take it, but the action
+   * will not run, and nobody else knows an attempt that the client chose.
+   */
+  private Commands.Timed<Commands.Claimed> heldByAnother(Throwable failure) {
+    Throwable error = Futures.unwrap(failure);
+    if (options.attempt == null
+        && error instanceof OutcomeUnknownException unknown
+        && unknown.inProgress().isPresent()) {
+      attempt.holdsNothing();
+      return new Commands.Timed<>(new Commands.Claimed(unknown.inProgress().get(), name, 0), began);
+    }
+    throw new CompletionException(error);
   }
 
   private CompletableFuture<Leased> answered(Commands.Timed<Commands.Claimed> timed) {

@@ -34,12 +34,12 @@ public final class Lease implements Leased, AutoCloseable {
   private final LeaseEnd end;
   private final LeaseResult result;
 
-  private Lease(Holding holding, int slot, EarlyResults.Origin origin, Runnable afterRelease) {
+  private Lease(Holding holding, int slot, EarlyResults.Origin origin, Runnable afterEnd) {
     this.holding = holding;
     cluster = holding.cluster;
     this.slot = slot;
     encoder = new ResultEncoder(cluster::warn, holding.name.scope(), holding.options.strictResults);
-    end = new LeaseEnd(holding, afterRelease);
+    end = new LeaseEnd(holding, afterEnd);
     result = new LeaseResult(this, holding, end, new EarlyReturn(holding, end, origin), encoder);
   }
 
@@ -57,7 +57,7 @@ public final class Lease implements Leased, AutoCloseable {
     }
     var holding = new Holding(cluster, name, claimed.record(), grant, attempt.options, trace);
     holding.startHeartbeats(sentAt);
-    return new Lease(holding, claimed.slot(), attempt.origin, attempt::released);
+    return new Lease(holding, claimed.slot(), attempt.origin, attempt::holdsNothing);
   }
 
   static Lease fallback(Cluster cluster, Name name, Options options) {

@@ -19,7 +19,9 @@ final class LeaseEnd {
   private final Holding holding;
   private final Cluster cluster;
   private final Options options;
-  private final Runnable afterRelease;
+
+  /** Withdraws the attempt if necessary. That would erase a record whose lease is still held. */
+  private final Runnable afterEnd;
 
   /** The latest result on its way into the record, or null. */
   private final AtomicReference<Recording> recording = new AtomicReference<>();
@@ -29,11 +31,11 @@ final class LeaseEnd {
 
   private volatile LeaseLostException lossAtEnd;
 
-  LeaseEnd(Holding holding, Runnable afterRelease) {
+  LeaseEnd(Holding holding, Runnable afterEnd) {
     this.holding = holding;
     cluster = holding.cluster;
     options = holding.options;
-    this.afterRelease = afterRelease;
+    this.afterEnd = afterEnd;
   }
 
   /** Why the lease was lost, as far as its end could tell, or null. */
@@ -173,8 +175,9 @@ final class LeaseEnd {
                         + " yet: "
                         + Futures.unwrap(error).getMessage());
               }
-              if (ending == Ending.RELEASE) {
-                afterRelease.run();
+              // For a lock, the withdrawal does no more than the release that has failed.
+              if (ending == Ending.RELEASE && options.lock != null) {
+                afterEnd.run();
               }
               settle();
             });
@@ -267,8 +270,10 @@ final class LeaseEnd {
 
   private CompletableFuture<Void> send(Ending ending, long timeout, Cancellation cancellation) {
     Limits limits = new Limits(timeout, cluster.sendTimeout, 0, holding.trace, cancellation);
-    return cluster.commands.end(
-        ending, Target.one(holding.record), holding.token(), Options.defaults(), limits);
+    return cluster
+        .commands
+        .end(ending, Target.one(holding.record), holding.token(), Options.defaults(), limits)
+        .thenRun(afterEnd);
   }
 
   /** The record is another's; or the cluster is too old for an abandon, so the lease is kept. */

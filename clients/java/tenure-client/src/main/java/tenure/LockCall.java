@@ -68,9 +68,7 @@ final class LockCall {
       }
       cluster.wire.threads().after(Defaults.PAUSE_MAX.toNanos(), this::acquire);
     } else {
-      // An earlier send's unknown outcome is resolved by its withdrawal, so this is a timeout.
-      Futures.pass(
-          granted, lease, Futures.seen(error) instanceof InProgressException held ? held : error);
+      Futures.pass(granted, lease, error);
     }
   }
 
