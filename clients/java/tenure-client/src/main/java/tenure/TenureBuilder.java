@@ -49,6 +49,7 @@ public final class TenureBuilder {
   private String clusterId;
   private String region;
   private Secret<SSLContext> tls;
+  private boolean isTlsSupplied;
   private String defaultCa;
   private Secret<String> credential;
 
@@ -209,6 +210,7 @@ public final class TenureBuilder {
    */
   public TenureBuilder ca(Path file) {
     tls = Secrets.trusting(file);
+    isTlsSupplied = false;
     return this;
   }
 
@@ -224,10 +226,12 @@ public final class TenureBuilder {
 
   /**
    * Turns on TLS, except for {@code http://} endpoints, and uses {@code context} to verify the
-   * nodes' certificates, instead of a CA file.
+   * nodes' certificates, instead of a CA file. The client then uses only the first IP address of
+   * each host name.
    */
   public TenureBuilder sslContext(SSLContext context) {
     tls = Secret.fixed(requireNonNull(context, "context"));
+    isTlsSupplied = true;
     return this;
   }
 
@@ -341,6 +345,7 @@ public final class TenureBuilder {
                 .or(() -> Optional.ofNullable(defaultCa))
                 .map(TenureBuilder::trusting)
                 .orElse(null),
+        isTlsSupplied,
         credential != null
             ? credential
             : variable("TENURE_CREDENTIAL")

@@ -3,15 +3,23 @@ package tenure.internal;
 import java.net.IDN;
 import java.net.Inet6Address;
 import java.net.InetAddress;
+import java.net.Proxy;
+import java.net.ProxySelector;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.net.UnknownHostException;
+import java.util.Arrays;
+import java.util.List;
 import java.util.Locale;
 import java.util.regex.Pattern;
 import tenure.InvalidArgumentException;
 
-/** Where a node listens. An IPv6 host has its brackets. */
-public record Address(String host, int port, boolean tls) {
+/**
+ * Where a node listens. An IPv6 host has its brackets.
+ *
+ * @param ip null for the host's first IP address, or else a fallback: another of its addresses
+ */
+public record Address(String host, int port, boolean tls, InetAddress ip) {
   private static final Pattern NAME = Pattern.compile("[\\p{IsAlphabetic}\\p{N}._-]+");
 
   /**
@@ -41,13 +49,13 @@ public record Address(String host, int port, boolean tls) {
       if (end < 0) {
         throw wrong(text, "has no port");
       }
-      return new Address(host, isTls ? 443 : 80, isTls);
+      return new Address(host, isTls ? 443 : 80, isTls, null);
     }
     String port = rest.substring(colon + 1);
     if (!port.matches("0*[0-9]{1,5}") || Integer.parseInt(port) > 65535) {
       throw wrong(text, "has a port that is not a number from 0 to 65535");
     }
-    return new Address(host, Integer.parseInt(port), isTls);
+    return new Address(host, Integer.parseInt(port), isTls, null);
   }
 
   private static void checkHost(String endpoint, String host) {
@@ -86,22 +94,59 @@ public record Address(String host, int port, boolean tls) {
    * reached by its IP address.
    */
   URI uri(String path) throws UnknownHostException {
-    String name = host;
+    String name = ip == null ? host : literal(ip);
     if (!isOfUri(name)) {
-      name = IDN.toASCII(host);
+      name = asciiHost();
       if (!isOfUri(name)) {
-        InetAddress found = InetAddress.getByName(name);
-        name =
-            found instanceof Inet6Address
-                ? "[" + found.getHostAddress() + "]"
-                : found.getHostAddress();
+        name = literal(InetAddress.getByName(name));
       }
     }
     return URI.create((tls ? "https://" : "http://") + name + ":" + port + path);
   }
 
+  String asciiHost() {
+    return IDN.toASCII(host);
+  }
+
+  private static String literal(InetAddress ip) {
+    return ip instanceof Inet6Address ? "[" + ip.getHostAddress() + "]" : ip.getHostAddress();
+  }
+
+  /** Whether this is the {@code host:port} that a node has named. */
+  boolean hasName(String name) {
+    return name.equalsIgnoreCase(host + ":" + port)
+        || (ip != null && name.equals(literal(ip) + ":" + port));
+  }
+
+  Address withoutIp() {
+    return new Address(host, port, tls, null);
+  }
+
+  /**
+   * Resolves the host's other IP addresses, because the JDK's client only dials the first. There
+   * are none for a name that this client rejects, or that an HTTP proxy resolves.
+   */
+  List<Address> fallbacks() {
+    try {
+      ProxySelector proxies = ProxySelector.getDefault();
+      if (!isOfUri(asciiHost())
+          || (proxies != null
+              && proxies.select(uri("/")).stream().anyMatch(it -> it.type() == Proxy.Type.HTTP))) {
+        return List.of();
+      }
+      return Arrays.stream(InetAddress.getAllByName(asciiHost()))
+          .distinct()
+          .skip(1)
+          .map(other -> new Address(host, port, tls, other))
+          .toList();
+    } catch (UnknownHostException | IllegalArgumentException unresolvable) {
+      return List.of();
+    }
+  }
+
   @Override
   public String toString() {
-    return (tls ? "https://" : "http://") + host + ":" + port;
+    String endpoint = (tls ? "https://" : "http://") + host + ":" + port;
+    return ip == null ? endpoint : endpoint + " at " + literal(ip);
   }
 }

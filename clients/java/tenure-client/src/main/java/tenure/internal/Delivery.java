@@ -278,7 +278,7 @@ final class Delivery {
     }
     isRetry = true;
     if (mustWait && waitsUntil > Time.now()) {
-      wire.http.doubtQuietNodes();
+      wire.http.dialer.doubtQuietNodes();
     }
     long delay = Math.max(rest, nextPause(Defaults.PAUSE_MAX.toNanos()));
     if (delay < left) {

@@ -39,7 +39,11 @@ final class Handshake {
     int timeoutMs =
         (int) Math.max(1, Math.min(Integer.MAX_VALUE, Time.millis(settings.dialTimeout())));
     try (Socket plain = new Socket()) {
-      plain.connect(new InetSocketAddress(address.host(), address.port()), timeoutMs);
+      plain.connect(
+          address.ip() == null
+              ? new InetSocketAddress(address.host(), address.port())
+              : new InetSocketAddress(address.ip(), address.port()),
+          timeoutMs);
       plain.setSoTimeout(timeoutMs);
       Socket socket =
           address.tls()

@@ -246,9 +246,9 @@ final class Lane {
           }
           to = first.to;
         }
-        Http.Reached reached = http.reach(to == null ? route.pick() : to);
+        Dialer.Reached reached = http.dialer.reachSoon(to == null ? route.pick() : to);
         if (reached.obstacle() == null) {
-          fly(board(to, reached.address()));
+          fly(board(to, reached.address()), reached);
         } else {
           turnBack(to, reached);
         }
@@ -264,7 +264,7 @@ final class Lane {
     }
   }
 
-  private void turnBack(Address to, Http.Reached reached) {
+  private void turnBack(Address to, Dialer.Reached reached) {
     List<Ticket> tickets = new ArrayList<>();
     synchronized (this) {
       for (Ticket next = first(); next != null && Objects.equals(next.to, to); next = first()) {
@@ -298,13 +298,14 @@ final class Lane {
     return trip;
   }
 
-  private void fly(Trip trip) {
+  private void fly(Trip trip, Dialer.Reached reached) {
     if (trip.tickets.isEmpty()) {
+      http.giveBack(reached, true);
       return;
     }
     Ticket first = trip.tickets.get(0);
     boolean isWatched = first.isWait() || first.budget > UNWATCHED;
-    Exchange exchange = http.send(trip.address, request(trip), trip.flight, isWatched);
+    Exchange exchange = http.send(reached, request(trip), trip.flight, first.isWait(), isWatched);
     List<Ticket> ended = new ArrayList<>();
     synchronized (this) {
       if (exchange instanceof Answered answered && answered.status() < 429) {

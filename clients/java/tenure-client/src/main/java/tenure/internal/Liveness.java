@@ -88,8 +88,8 @@ final class Liveness {
             Exchange response = Exchange.LATE;
             try {
               // An endpoint that no request has used yet may be an RPC port.
-              Http.Reached reached =
-                  isKnown ? new Http.Reached(address, null) : http.reach(address);
+              Dialer.Reached reached =
+                  isKnown ? new Dialer.Reached(address, null) : http.dialer.reach(address);
               if (reached.obstacle() == null) {
                 response = http.get(reached.address(), "/livez", suspectAfter + GRACE);
               }
@@ -108,7 +108,7 @@ final class Liveness {
         node.silentSince = null;
       }
       for (Address suspect : silentFor(suspectAfter)) {
-        if (!route.isNameOf(answer.leader(), suspect)) {
+        if (!suspect.hasName(answer.leader())) {
           evacuate(suspect);
         }
       }

@@ -1,10 +1,12 @@
 package tenure.internal;
 
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.stream.Stream;
 import tenure.InvalidArgumentException;
 
 /**
@@ -20,7 +22,11 @@ final class Route {
   /** How long a node is skipped after it has missed a probe. */
   private static final long SILENT_REST = 3 * Time.SECOND;
 
+  private final List<Address> configured;
+
+  /** The configured endpoints, followed by the fallbacks of those that have failed. */
   private final List<Address> endpoints;
+
   private final boolean followsLeader;
   private final boolean tls;
   private final Map<Address, Long> unpreferredUntil = new HashMap<>();
@@ -50,7 +56,8 @@ final class Route {
       throw new InvalidArgumentException("endpoints", "give some, or set TENURE_ENDPOINTS");
     }
     tls = settings.tls() != null || settings.credential() != null;
-    endpoints = given.stream().map(endpoint -> Address.parse(endpoint, tls)).toList();
+    configured = given.stream().map(endpoint -> Address.parse(endpoint, tls)).toList();
+    endpoints = new ArrayList<>(configured);
     if (settings.credential() != null && !endpoints.stream().allMatch(Address::tls)) {
       throw new InvalidArgumentException(
           "endpoints", "a credential is not sent over http://: use https://");
@@ -62,8 +69,44 @@ final class Route {
     clusterId = settings.clusterId();
   }
 
-  List<Address> endpoints() {
-    return endpoints;
+  List<Address> configured() {
+    return configured;
+  }
+
+  synchronized List<Address> endpoints() {
+    return List.copyOf(endpoints);
+  }
+
+  /** Whether the address may be a balancer before all nodes. */
+  synchronized boolean isOnlyEndpoint(Address address) {
+    return endpoints.size() == 1 && endpoints.get(0).equals(address);
+  }
+
+  /** The other addresses at which the cluster may respond. */
+  synchronized List<Address> otherThan(Address address) {
+    return Stream.concat(endpoints.stream().map(this::httpOf), Stream.ofNullable(leader))
+        .filter(other -> !other.equals(address))
+        .distinct()
+        .toList();
+  }
+
+  /** Replaces the fallbacks of a configured endpoint. */
+  synchronized void setFallbacks(Address endpoint, List<Address> fallbacks) {
+    for (Address known : endpoints()) {
+      if (known.withoutIp().equals(endpoint) && !fallbacks.contains(known)) {
+        discardFallback(known);
+      }
+    }
+    fallbacks.stream().filter(found -> !endpoints.contains(found)).forEach(endpoints::add);
+  }
+
+  /** Does nothing for an address that is not a fallback. */
+  synchronized void discardFallback(Address address) {
+    int index = address.ip() == null ? -1 : endpoints.indexOf(address);
+    if (index >= 0) {
+      endpoints.remove(index);
+      next = (index < next ? next - 1 : next) % endpoints.size();
+    }
   }
 
   synchronized Address httpOf(Address endpoint) {
@@ -162,11 +205,6 @@ final class Route {
     }
   }
 
-  /** Whether the {@code host:port} that a node has named is this address. */
-  boolean isNameOf(String name, Address address) {
-    return !name.isEmpty() && address.equals(named(name));
-  }
-
   /**
    * Whether a node is of the right cluster. If none is configured, the first that is reached is. A
    * restore makes an incarnation of a later generation, such as "2-9f2c04e1". The client follows
@@ -194,7 +232,7 @@ final class Route {
   }
 
   /** Reads the {@code host:port} that a node has named. A node cannot turn TLS off. */
-  private Address named(String name) {
+  Address named(String name) {
     try {
       return name.contains("://") ? null : Address.parse(name, tls);
     } catch (InvalidArgumentException error) {

@@ -10,6 +10,7 @@ import javax.net.ssl.SSLContext;
  * @param clusterId null for that of the first node that is reached
  * @param region null for none
  * @param tls null for the JVM's default
+ * @param isTlsSupplied whether {@code tls} is the program's own context
  * @param credential null for none
  */
 public record Settings(
@@ -18,6 +19,7 @@ public record Settings(
     String clusterId,
     String region,
     Secret<SSLContext> tls,
+    boolean isTlsSupplied,
     Secret<String> credential,
     Duration dialTimeout) {
   /** Hides the credential. */

@@ -100,7 +100,7 @@ public final class Wire {
   }
 
   public boolean hasEndpointsOf(Wire other) {
-    return Set.copyOf(route.endpoints()).equals(Set.copyOf(other.route.endpoints()));
+    return Set.copyOf(route.configured()).equals(Set.copyOf(other.route.configured()));
   }
 
   public void disconnect() {
@@ -127,13 +127,14 @@ public final class Wire {
   CompletableFuture<Found> askAll(String path, Predicate<Answered> isWanted) {
     CompletableFuture<Found> found = new CompletableFuture<>();
     List<String> obstacles = new CopyOnWriteArrayList<>();
-    for (Address endpoint : route.endpoints()) {
+    List<Address> endpoints = route.endpoints();
+    for (Address endpoint : endpoints) {
       threads.send(
           () -> {
-            Http.Reached reached = http.reach(route.httpOf(endpoint));
+            Dialer.Reached reached = http.dialer.reach(route.httpOf(endpoint));
             if (reached.obstacle() instanceof Failed) {
               // The first request of a JVM may be slow by itself.
-              reached = http.reach(endpoint);
+              reached = http.dialer.reach(endpoint);
             }
             Address node = reached.address();
             Exchange exchange =
@@ -150,7 +151,7 @@ public final class Wire {
                     + (exchange instanceof Answered answer
                         ? Json.textOrEmpty(answer.body(), "detail")
                         : ((Failed) exchange).why()));
-            if (obstacles.size() == route.endpoints().size()) {
+            if (obstacles.size() == endpoints.size()) {
               found.complete(new Found(null, String.join("; ", obstacles)));
             }
           });

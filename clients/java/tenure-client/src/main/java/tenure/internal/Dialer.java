@@ -1,0 +1,267 @@
+package tenure.internal;
+
+import java.io.IOException;
+import java.net.http.HttpClient;
+import java.security.GeneralSecurityException;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Function;
+import java.util.function.Supplier;
+import tenure.internal.Exchange.Answered;
+import tenure.internal.Exchange.Failed;
+
+/**
+ * Finds out whether requests can go to an address. Its methods block, like those of {@link Http}.
+ *
+ * <p>A node is asked for its cluster before the first request, and again after a failed one or some
+ * silence. So no token goes to another cluster, and a node that only accepts connections is noticed
+ * before anything was sent to it.
+ */
+final class Dialer {
+  private static final long KNOWN_FOR = 15 * Time.SECOND;
+
+  /** After a waiter's node has failed, only a response of this age shows that a node is alive. */
+  private static final long FRESH = Time.SECOND;
+
+  private static final Failed SLOW_DIAL = new Failed(false, Http.SILENT, false);
+  private static final String OTHER_CLUSTER =
+      "the node belongs to another cluster than this client: if that is intended, as after a"
+          + " restart of `tenure dev`, make a new client or restart this program; else check"
+          + " endpoints and clusterId";
+
+  private final Settings settings;
+  private final Route route;
+  private final Threads threads;
+  private final Http http;
+  private final HttpClients clients;
+  final OverdueWatch overdue;
+  private final Map<Address, Long> knownUntil = new ConcurrentHashMap<>();
+  private final Map<String, CompletableFuture<Exchange>> questions = new ConcurrentHashMap<>();
+
+  /** The addresses whose last status was of this cluster. Others say nothing about its leader. */
+  private final Set<Address> members = ConcurrentHashMap.newKeySet();
+
+  /**
+   * The node that a request can go to. If {@code obstacle} is not null, it cannot.
+   *
+   * @param exclusive the client to send with, or null for the shared one
+   */
+  record Reached(Address address, Exchange obstacle, HttpClient exclusive) {
+    Reached(Address address, Exchange obstacle) {
+      this(address, obstacle, null);
+    }
+  }
+
+  Dialer(Settings settings, Route route, Threads threads, Http http, HttpClients clients) {
+    this.settings = settings;
+    this.route = route;
+    this.threads = threads;
+    this.http = http;
+    this.clients = clients;
+    overdue = new OverdueWatch(this, route, threads);
+  }
+
+  void responded(Address address) {
+    knownUntil.replace(address, Time.now() + KNOWN_FOR);
+  }
+
+  void failed(Address address) {
+    knownUntil.remove(address);
+  }
+
+  boolean isMember(Address address) {
+    return members.contains(address);
+  }
+
+  /** Requires a new probe of each node that has not just responded: it may be a frozen leader. */
+  void doubtQuietNodes() {
+    long oldest = Time.now() + KNOWN_FOR - FRESH;
+    knownUntil.values().removeIf(until -> until < oldest);
+  }
+
+  /** Makes sure that a node of the cluster is behind an address, which may be its RPC port. */
+  Reached reach(Address address) {
+    return reach(address, this::meet);
+  }
+
+  private Reached reach(Address address, Function<Address, Exchange> meet) {
+    Exchange obstacle = meet.apply(address);
+    if (obstacle instanceof Failed failed
+        && failed.isNoHttp()
+        && route.endpoints().contains(address)) {
+      obstacle = shared("handshake " + address, () -> findHttpPort(address));
+      if (obstacle == null) {
+        Address port = route.httpOf(address);
+        return new Reached(port, meet.apply(port));
+      }
+    }
+    if (obstacle instanceof Failed) {
+      findFallbacks(address);
+      route.discardFallback(address);
+    }
+    return new Reached(address, obstacle);
+  }
+
+  /** As {@link #reach}, for a command, which leaves a slow dial for the next endpoint. */
+  Reached reachSoon(Address address) {
+    // The node of a region that is cut off would respond before a distant leader.
+    if (settings.region() != null) {
+      return reach(address);
+    }
+    boolean isInDoubt =
+        overdue.isInDoubt(address) && route.isOnlyEndpoint(address) && members.contains(address);
+    Reached exclusive = isInDoubt ? reachExclusively(address) : null;
+    if (exclusive != null) {
+      return exclusive;
+    }
+    if (isKnown(address)) {
+      return new Reached(address, null);
+    }
+    Failed unprepared = http.prepare(address);
+    if (unprepared != null) {
+      return new Reached(address, unprepared);
+    }
+    var dial = CompletableFuture.supplyAsync(() -> reach(address), threads::send);
+    if (overdue.await(address, dial)) {
+      return dial.join();
+    }
+    // The next dial may lead to another node.
+    questions.remove("meet " + address);
+    return new Reached(address, SLOW_DIAL);
+  }
+
+  /**
+   * A balancer may give any new connection to a silent node, and a request there would have no
+   * reason to leave. So the request gets a connection that has responded. Null if there is none.
+   */
+  private Reached reachExclusively(Address address) {
+    HttpClient connected = clients.takeConnected();
+    if (connected != null) {
+      return new Reached(address, null, connected);
+    }
+    HttpClient client = http.prepare(address) == null ? clients.takeUnconnected() : null;
+    if (client == null) {
+      return null;
+    }
+    var dial = CompletableFuture.supplyAsync(() -> greet(address, client), threads::send);
+    Exchange obstacle = overdue.await(address, dial) ? dial.join() : SLOW_DIAL;
+    if (obstacle == null) {
+      return new Reached(address, null, client);
+    }
+    dial.thenAccept(late -> clients.giveBack(client, late == null));
+    return new Reached(address, obstacle);
+  }
+
+  /** Adds the other IP addresses of an endpoint's host name to the route. */
+  void findFallbacks(Address address) {
+    Address endpoint = address.withoutIp();
+    // The program's own context may verify certificates in a way that this client cannot know.
+    boolean isVerifiable = !(endpoint.tls() && settings.isTlsSupplied());
+    if (isVerifiable && route.configured().contains(endpoint)) {
+      route.setFallbacks(endpoint, endpoint.fallbacks());
+    }
+  }
+
+  /** Asks an address for the leader, on behalf of an overdue request. */
+  void probe(Address address) {
+    if (members.contains(address)) {
+      http.get(address, "/livez");
+    } else {
+      // It is not shared, because behind a balancer it may reach another node than the last one.
+      reach(address, unknown -> greet(unknown, null));
+    }
+  }
+
+  /** Behind a balancer, any idle connection may lead to the leader that was replaced. */
+  void leaveLeader(String name) {
+    clients.dropIdleConnections();
+    Address replaced = route.named(name);
+    if (replaced != null) {
+      route.avoid(replaced);
+    }
+  }
+
+  private boolean isKnown(Address address) {
+    return knownUntil.getOrDefault(address, 0L) > Time.now();
+  }
+
+  Exchange meet(Address address) {
+    return isKnown(address) ? null : shared("meet " + address, () -> greet(address, null));
+  }
+
+  /** Checks the cluster of an address. Returns the obstacle, or null. */
+  private Exchange greet(Address address, HttpClient exclusive) {
+    boolean wasWarm = Http.isWarm;
+    long began = Time.now();
+    Exchange status =
+        http.get(new Reached(address, null, exclusive), "/v1/cluster", http.promptLimit());
+    Exchange obstacle = check(status);
+    if (obstacle == null) {
+      route.hasResponded = true;
+      knownUntil.put(address, Time.now() + KNOWN_FOR);
+      members.add(address);
+      overdue.responded(address, began, ((Answered) status).leader());
+      if (wasWarm) {
+        overdue.connected(address, Time.now() - began);
+      }
+    } else if (status instanceof Answered) {
+      members.remove(address);
+    }
+    return obstacle;
+  }
+
+  private Exchange check(Exchange status) {
+    if (status instanceof Failed failed) {
+      return new Failed(false, failed.why(), failed.isNoHttp());
+    }
+    Answered answer = (Answered) status;
+    if (answer.isRefused()) {
+      // The credential may not see the status. But only the cluster that made it knows it.
+      return answer.code().equals("permission_denied") ? null : answer;
+    }
+    String cluster = Json.textOrEmpty(answer.body(), "cluster_id");
+    if (Json.textOrEmpty(answer.body(), "detail").contains(Handshake.ONLY_TLS)) {
+      return new Failed(false, Handshake.EXPECTS_TLS, false);
+    }
+    if (cluster.isEmpty()) {
+      return new Failed(
+          false,
+          "it answered " + answer.status() + ", and is not a Tenure node: " + Handshake.ADVICE,
+          false,
+          answer.isDenial());
+    }
+    return route.belongs(cluster, Json.textOrEmpty(answer.body(), "incarnation"))
+        ? null
+        : new Failed(false, OTHER_CLUSTER, false);
+  }
+
+  private Exchange findHttpPort(Address rpc) {
+    try {
+      String port = Handshake.ask(rpc, settings);
+      return route.introduce(rpc, port)
+          ? null
+          : new Failed(false, "it names " + port + " as its HTTP address", false);
+    } catch (IOException | GeneralSecurityException | RuntimeException error) {
+      return new Failed(false, Failed.of(error).why(), false);
+    }
+  }
+
+  /** All who have the same question at the same time share its answer. */
+  private Exchange shared(String question, Supplier<Exchange> ask) {
+    CompletableFuture<Exchange> mine = new CompletableFuture<>();
+    CompletableFuture<Exchange> asked = questions.putIfAbsent(question, mine);
+    if (asked != null) {
+      return asked.join();
+    }
+    Exchange answer = Exchange.LATE;
+    try {
+      answer = ask.get();
+      return answer;
+    } finally {
+      questions.remove(question, mine);
+      mine.complete(answer);
+    }
+  }
+}

@@ -1,0 +1,154 @@
+package tenure.internal;
+
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.net.http.HttpClient;
+import java.security.NoSuchAlgorithmException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.IdentityHashMap;
+import java.util.List;
+import java.util.Map;
+import javax.net.ssl.SSLContext;
+
+/**
+ * The JDK's clients. Their connections cannot be chosen or closed one by one, so a client stands in
+ * for its connections: to drop the idle ones, it is replaced. Requests in flight then finish on the
+ * previous client.
+ */
+final class HttpClients {
+  /** Each has a thread. Further requests use the shared client. */
+  private static final int MAX_EXCLUSIVE = 32;
+
+  private final Settings settings;
+  private final Threads threads;
+  private SSLContext tls;
+  private HttpClient shared;
+
+  /** For each host name, the client that reaches it at its other IP addresses. */
+  private final Map<String, HttpClient> fallbacks = new HashMap<>();
+
+  /** The clients that serve one request at a time, and so have at most one connection. */
+  private final Map<HttpClient, Use> exclusive = new IdentityHashMap<>();
+
+  private Threads.Timer expiry = Threads.Timer.NONE;
+
+  private enum Use {
+    BUSY,
+    CONNECTED,
+    UNCONNECTED
+  }
+
+  HttpClients(Settings settings, Threads threads) {
+    this.settings = settings;
+    this.threads = threads;
+  }
+
+  /** The shared client for an address. */
+  HttpClient of(Address address) {
+    return of(address, settings.tls() == null ? null : settings.tls().get());
+  }
+
+  private synchronized HttpClient of(Address address, SSLContext latest) {
+    if (latest != tls) {
+      tls = latest;
+      dropIdleConnections();
+    }
+    if (address.ip() != null) {
+      return fallbacks.computeIfAbsent(address.asciiHost(), this::buildFallback);
+    }
+    if (shared == null) {
+      shared = build();
+    }
+    return shared;
+  }
+
+  /** Takes an exclusive client whose only connection has responded, or returns null. */
+  synchronized HttpClient takeConnected() {
+    return take(Use.CONNECTED);
+  }
+
+  /** Takes an exclusive client without a connection, or returns null at the limit. */
+  synchronized HttpClient takeUnconnected() {
+    HttpClient client = take(Use.UNCONNECTED);
+    if (client == null && exclusive.size() < MAX_EXCLUSIVE) {
+      if (exclusive.isEmpty()) {
+        expiry = threads.after(Overdue.DOUBT, this::dropExclusive);
+      }
+      client = build();
+      exclusive.put(client, Use.BUSY);
+    }
+    return client;
+  }
+
+  private HttpClient take(Use wanted) {
+    for (var entry : exclusive.entrySet()) {
+      if (entry.getValue() == wanted) {
+        entry.setValue(Use.BUSY);
+        return entry.getKey();
+      }
+    }
+    return null;
+  }
+
+  synchronized void giveBack(HttpClient client, boolean isConnected) {
+    exclusive.replace(client, isConnected ? Use.CONNECTED : Use.UNCONNECTED);
+  }
+
+  private synchronized void dropExclusive() {
+    expiry.cancel();
+    exclusive.clear();
+  }
+
+  private HttpClient.Builder builder() {
+    return HttpClient.newBuilder()
+        .version(HttpClient.Version.HTTP_1_1)
+        .connectTimeout(Duration.ofNanos(Math.max(1, Time.nanos(settings.dialTimeout()))));
+  }
+
+  private HttpClient build() {
+    return (tls == null ? builder() : builder().sslContext(tls)).build();
+  }
+
+  private HttpClient buildFallback(String name) {
+    try {
+      SSLContext named = new NamedTls(tls == null ? SSLContext.getDefault() : tls, name);
+      return builder()
+          .proxy(HttpClient.Builder.NO_PROXY)
+          .sslContext(named)
+          .sslParameters(named.getDefaultSSLParameters())
+          .build();
+    } catch (NoSuchAlgorithmException | IllegalArgumentException error) {
+      throw new UncheckedIOException(new IOException(error));
+    }
+  }
+
+  /** The garbage collector closes them. A sender may be about to use its client. */
+  synchronized void dropIdleConnections() {
+    shared = null;
+    fallbacks.clear();
+    dropExclusive();
+  }
+
+  /** Lets the connections go. A lease that is still held opens new ones. */
+  synchronized void close() {
+    List<HttpClient> all = new ArrayList<>(fallbacks.values());
+    all.addAll(exclusive.keySet());
+    all.add(shared);
+    dropIdleConnections();
+    for (HttpClient client : all) {
+      // Before Java 21, only the garbage collector closes a client.
+      if (client instanceof AutoCloseable closeable) {
+        threads.send(
+            () -> {
+              try {
+                closeable.close();
+              } catch (Exception error) {
+                throw new IllegalStateException("HttpClient.close declares no exception", error);
+              }
+            });
+      }
+    }
+  }
+}

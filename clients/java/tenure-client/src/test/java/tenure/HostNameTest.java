@@ -1,0 +1,193 @@
+package tenure;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import com.sun.net.httpserver.HttpsConfigurator;
+import com.sun.net.httpserver.HttpsExchange;
+import com.sun.net.httpserver.HttpsServer;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.ServerSocket;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.KeyStore;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Base64;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import javax.net.ssl.ExtendedSSLSession;
+import javax.net.ssl.KeyManagerFactory;
+import javax.net.ssl.SNIHostName;
+import javax.net.ssl.SNIServerName;
+import javax.net.ssl.SSLContext;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+import tenure.internal.Secrets;
+
+/** A name with two addresses in src/test/resources/hosts. The node is at the second. */
+@Timeout(120)
+class HostNameTest {
+  private static final String HOST = "cluster.test";
+  private static final Name NAME = Name.of("s", "k");
+  private static final Options BRIEF = Options.defaults().timeout(Duration.ofMillis(500));
+  private static final char[] PASSWORD = "password".toCharArray();
+
+  @TempDir private static Path folder;
+
+  /** It accepts connections only in the kernel, like a frozen process. */
+  private final ServerSocket first = new ServerSocket(0, 64, InetAddress.getByName("127.0.0.2"));
+
+  private final InetSocketAddress second = new InetSocketAddress("127.0.0.3", first.getLocalPort());
+  private final List<String> requests = new CopyOnWriteArrayList<>();
+  private final List<SNIServerName> indicated = new CopyOnWriteArrayList<>();
+  private HttpServer node;
+
+  HostNameTest() throws IOException {}
+
+  @BeforeAll
+  static void makeCertificates() throws Exception {
+    for (Process keytool : List.of(keytool("name", "dns:" + HOST), keytool("ip", "ip:127.0.0.3"))) {
+      assertThat(keytool.waitFor()).isZero();
+    }
+    StringBuilder pem = new StringBuilder();
+    for (String alias : List.of("name", "ip")) {
+      byte[] der = keys(alias).getCertificate(alias).getEncoded();
+      pem.append("-----BEGIN CERTIFICATE-----\n")
+          .append(Base64.getEncoder().encodeToString(der))
+          .append("\n-----END CERTIFICATE-----\n");
+    }
+    Files.writeString(ca(), pem);
+  }
+
+  private static Process keytool(String alias, String subject) throws IOException {
+    List<String> command = new ArrayList<>();
+    command.add(Path.of(System.getProperty("java.home"), "bin", "keytool").toString());
+    command.addAll(List.of("-J-XX:TieredStopAtLevel=1", "-genkeypair", "-keyalg", "EC"));
+    command.addAll(List.of("-alias", alias, "-dname", "CN=" + alias, "-ext", "san=" + subject));
+    command.addAll(List.of("-keystore", alias, "-storepass", new String(PASSWORD)));
+    return new ProcessBuilder(command).directory(folder.toFile()).start();
+  }
+
+  private static KeyStore keys(String alias) throws Exception {
+    return KeyStore.getInstance(folder.resolve(alias).toFile(), PASSWORD);
+  }
+
+  private static Path ca() {
+    return folder.resolve("ca.crt");
+  }
+
+  private void startSecured(String alias) throws Exception {
+    var keys = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
+    keys.init(keys(alias), PASSWORD);
+    SSLContext context = SSLContext.getInstance("TLS");
+    context.init(keys.getKeyManagers(), null, null);
+    HttpsServer secured = HttpsServer.create(second, 0);
+    secured.setHttpsConfigurator(new HttpsConfigurator(context));
+    start(secured);
+  }
+
+  private void start(HttpServer server) {
+    node = server;
+    node.setExecutor(task -> new Thread(task).start());
+    node.createContext("/", this::serve);
+    node.start();
+  }
+
+  private void serve(HttpExchange exchange) throws IOException {
+    try (exchange) {
+      String path = exchange.getRequestURI().getPath();
+      requests.add(path);
+      if (exchange instanceof HttpsExchange secured) {
+        indicated.addAll(((ExtendedSSLSession) secured.getSSLSession()).getRequestedServerNames());
+      }
+      exchange.getRequestBody().readAllBytes();
+      String body = path.equals("/v1/acquire") ? FakeNode.ACQUIRED : "{\"cluster_id\":\"one\"}";
+      exchange.sendResponseHeaders(200, 0);
+      exchange.getResponseBody().write(body.getBytes(UTF_8));
+    }
+  }
+
+  @AfterEach
+  void stop() throws IOException {
+    first.close();
+    node.stop(0);
+  }
+
+  /** No timeout ends a dial before the call has failed. */
+  private TenureBuilder builder(String host) {
+    return Tenure.builder()
+        .ignoreEnvironment()
+        .dialTimeout(Duration.ofSeconds(60))
+        .timeout(Duration.ofSeconds(30))
+        .endpoints(host + ":" + first.getLocalPort());
+  }
+
+  @Test
+  void aSilentFirstAddressIsPassedOver() throws IOException {
+    start(HttpServer.create(second, 0));
+    try (Tenure tenure = builder(HOST).build()) {
+      assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
+      assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
+    }
+  }
+
+  @Test
+  void aFirstAddressThatRefusesIsPassedOverAlsoWithARegion() throws IOException {
+    start(HttpServer.create(second, 0));
+    first.close();
+    try (Tenure tenure = builder(HOST).region("eu").build()) {
+      assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
+    }
+  }
+
+  @Test
+  void anotherAddressNeedsOnlyTheNameInItsCertificate() throws Exception {
+    startSecured("name");
+    try (Tenure tenure = builder(HOST).ca(ca()).build()) {
+      assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
+    }
+    assertThat(indicated).containsOnly(new SNIHostName(HOST));
+  }
+
+  @Test
+  void aCertificateWithOnlyTheIpAddressGetsNoRequest() throws Exception {
+    startSecured("ip");
+    first.close();
+    try (Tenure tenure = builder(HOST).ca(ca()).credential("tnr_w1_secret").build()) {
+      // The error is that of whichever address was tried last.
+      String error = "";
+      while (!error.contains("at 127.0.0.3: its certificate is not accepted")) {
+        error =
+            assertThrows(UnavailableException.class, () -> tenure.acquire(NAME, BRIEF))
+                .getMessage();
+      }
+      assertThat(error).contains("matching " + HOST);
+    }
+    assertThat(requests).isEmpty();
+    try (Tenure tenure = builder("127.0.0.3").ca(ca()).build()) {
+      assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
+    }
+  }
+
+  @Test
+  void aSuppliedContextUsesOnlyTheFirstAddress() throws Exception {
+    startSecured("name");
+    first.close();
+    try (Tenure tenure = builder(HOST).sslContext(Secrets.trusting(ca()).get()).build()) {
+      assertThatThrownBy(() -> tenure.acquire(NAME, BRIEF.timeout(Duration.ofSeconds(1))))
+          .isInstanceOf(UnavailableException.class)
+          .hasMessageNotContaining("127.0.0.3");
+    }
+    assertThat(requests).isEmpty();
+  }
+}
