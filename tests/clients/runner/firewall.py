@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import select
 import socket
+import struct
 import threading
 from collections.abc import Collection
 from contextlib import suppress
-from pathlib import Path
+
+NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = 4, 20, 1
 
 
 class Firewall:
@@ -39,15 +42,28 @@ class Firewall:
                     pass
 
     def _is_allowed(self, port: int) -> bool:
-        ends = f":{port:04X} 0100007F:{self._port:04X} "
-        rows = Path("/proc/net/tcp").read_text().splitlines()
-        names = {f"socket:[{row.split()[9]}]" for row in rows if ends in row}
+        if not self._allowed:
+            return False
+        name = f"socket:[{_inode(port, self._port)}]"
         for pid in list(self._allowed):
-            for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            for descriptor in os.listdir(f"/proc/{pid}/fd"):
                 with suppress(OSError):
-                    if str(descriptor.readlink()) in names:
+                    if os.readlink(f"/proc/{pid}/fd/{descriptor}") == name:
                         return True
         return False
+
+
+def _inode(port: int, peer_port: int) -> int:
+    """Finds a socket on loopback, as in sock_diag(7). On a busy machine, reading /proc/net/tcp
+    takes so long that the nodes' dials time out."""
+    loopback = socket.inet_aton("127.0.0.1")
+    request = struct.pack("=BBxxi", socket.AF_INET, socket.IPPROTO_TCP, -1)
+    request += struct.pack("!HH16s16sIq", port, peer_port, loopback, loopback, 0, -1)
+    header = struct.pack("=IHHII", 16 + len(request), SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, 0, 0)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(header + request)
+        kind, inode = struct.unpack_from("=4xH78xI", kernel.recv(4096).ljust(88, b"\0"))
+    return int(inode) if kind == SOCK_DIAG_BY_FAMILY else 0
 
 
 def _carry(other: dict[socket.socket, socket.socket]) -> None:

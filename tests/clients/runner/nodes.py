@@ -68,8 +68,8 @@ class Nodes(Cluster):
         """Time passes by itself."""
 
     def heal(self) -> None:
-        while self._frozen:
-            self._nodes[self._frozen.pop()].send_signal(signal.SIGCONT)
+        for node in self._frozen.copy():
+            self.thaw(node)
         for relay in self.relays.values():
             relay.delay = 0.0
 
@@ -77,6 +77,10 @@ class Nodes(Cluster):
         self.is_spent = True
         self._frozen.add(node)
         self._nodes[node].send_signal(signal.SIGSTOP)
+
+    def thaw(self, node: int) -> None:
+        self._frozen.discard(node)
+        self._nodes[node].send_signal(signal.SIGCONT)
 
     def kill(self, node: int) -> None:
         self._pids.discard(self._nodes[node].pid)
