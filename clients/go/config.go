@@ -49,7 +49,8 @@ type Config struct {
 	// for a host:port endpoint if this field, a CA or a credential is set.
 	TLS *tls.Config
 	// DialContext opens connections, for example through a proxy. If it is nil, the client dials
-	// directly.
+	// directly. The function gets an endpoint's name unresolved, so the client cannot then skip a
+	// silent address of that name.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 
 	// Holder is the display name of this process. The default has the host name and the process id.
@@ -121,9 +122,6 @@ func (c *Config) fill() error {
 	}
 	if !utf8.ValidString(c.Holder) {
 		return invalid("Holder", "it is not valid Unicode")
-	}
-	if c.DialContext == nil {
-		c.DialContext = new(net.Dialer).DialContext
 	}
 	return nil
 }

@@ -30,8 +30,8 @@ type Lease struct {
 	cancel  context.CancelCauseFunc
 	// endings counts the release or the abandon, for a shutdown.
 	endings *tally.Tally
-	// afterRelease may be nil.
-	afterRelease func()
+	// withdraw is set if the client chose the attempt, and a late copy of its acquire may still arrive.
+	withdraw func()
 	// inner counts the pending results of the calls that returned early within the action.
 	inner      tally.Tally
 	innerUntil atomic.Pointer[time.Time]
@@ -118,7 +118,7 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 		if _, isReplay := err.(*AlreadyCompleteError); isReplay {
 			c.observe(Event{Kind: EventReplayed, Scope: scope})
 		}
-		return nil, err
+		return nil, c.reportHolder(records, err, o)
 	}
 	if len(grant.TookOver) > 0 {
 		c.observe(Event{Kind: EventTookOver, Scope: scope})
@@ -144,6 +144,9 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 	}
 	lease := c.newLease(ctx, held, grant, sentAt, o)
 	lease.slot = reply.Slot
+	if reply.Unsettled && o.attempt == nil {
+		lease.withdraw = c.withdrawal(records, grant.Attempt, o)
+	}
 	if ctx.Err() != nil {
 		c.withdrawals.Go(lease.endUnused)
 		return nil, interruption(ctx)

@@ -22,7 +22,7 @@ func (l *Lease) sendEnding(ctx context.Context, ending Ending, timeout time.Dura
 	call.Timeout = timeout
 	_, err := c.send(ctx, call)
 	if !isUnanswered(err) || l.isResumable() {
-		l.afterEnding(ending)
+		l.afterEnding(ending, err)
 		return err
 	}
 	l.mu.Lock()
@@ -36,14 +36,17 @@ func (l *Lease) sendEnding(ctx context.Context, ending Ending, timeout time.Dura
 			_, err = c.send(ctx, call)
 		}
 		l.logEnding(ending, err)
-		l.afterEnding(ending)
+		l.afterEnding(ending, err)
 	})
 	return err
 }
 
-func (l *Lease) afterEnding(ending Ending) {
-	if ending == Release && l.afterRelease != nil {
-		l.afterRelease()
+// afterEnding keeps a late copy of the acquire from taking the record again. To withdraw a lease that
+// is still held would delete its record, even in a manual scope, so the cluster must have confirmed
+// the ending. The release of a lock loses nothing that way.
+func (l *Lease) afterEnding(ending Ending, err error) {
+	if l.withdraw != nil && (err == nil || ending == Release && l.options.isLock) {
+		l.withdraw()
 	}
 }
 

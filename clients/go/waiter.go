@@ -38,7 +38,7 @@ func (c *Client) awaitLock(ctx context.Context, cancel context.CancelCauseFunc, 
 	lease, err := w.acquire(ctx)
 	if w.isInDoubt && err == nil {
 		// A late copy of the acquire could take the lock again.
-		lease.afterRelease = w.withdraw
+		lease.withdraw = w.withdraw
 	} else if w.isInDoubt {
 		w.withdraw()
 	}

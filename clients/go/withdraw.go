@@ -42,6 +42,28 @@ func (c *Client) abandonAttempt(records wire.Command, err error, o *options) err
 	return &UnknownError{Err: unknown.Err}
 }
 
+// reportHolder returns the error of an acquire for a lease. If a resend has found another holder, the
+// caller needs to know only that, and the earlier send is withdrawn.
+func (c *Client) reportHolder(records wire.Command, err error, o *options) error {
+	unknown, ok := err.(*UnknownError)
+	if !ok || o.attempt != nil || o.isLock {
+		return err
+	}
+	busy, ok := unknown.Err.(*InProgressError)
+	if !ok {
+		return err
+	}
+	if !o.isUnresumable { // otherwise abandonAttempt has done so
+		c.withdrawInBackground(records, unknown.Attempt, o)
+	}
+	return busy
+}
+
+// withdrawal returns the function that withdraws an attempt.
+func (c *Client) withdrawal(records wire.Command, attempt string, o *options) func() {
+	return func() { c.withdrawInBackground(records, attempt, o) }
+}
+
 // giveUpAttempt withdraws an attempt, except that of a lock, whose waiter may try again.
 func (c *Client) giveUpAttempt(records wire.Command, attempt string, o *options) {
 	if o.isLock {

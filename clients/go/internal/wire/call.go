@@ -326,6 +326,10 @@ func (d *delivery) judge(t *ticket, r result) (pause time.Duration, isLast bool)
 			d.setObstacle(r.node, fmt.Sprintf("%v: %v", r.node, r.err), NotDenied)
 		}
 		d.unsettled = d.unsettled || !r.unsent && !d.call.IsRead()
+		if r.err == errOldLeader || r.err == errFoundSilent {
+			d.isRetry = true
+			return 0, false
+		}
 		return d.retryElsewhere(r.node), false
 	}
 

@@ -12,6 +12,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -42,7 +43,7 @@ type Settings struct {
 	Credential    *watched.Value[string]
 	RootCAs       *watched.Value[*x509.CertPool] // replaces those of TLS
 	TLS           *tls.Config
-	Dial          func(ctx context.Context, network, address string) (net.Conn, error)
+	Dial          func(ctx context.Context, network, address string) (net.Conn, error) // nil unless supplied
 	DialTimeout   time.Duration
 }
 
@@ -52,6 +53,9 @@ type Cluster struct {
 	route     *route
 	near      *near // nil without a region
 	transport *http.Transport
+	pinned    pinned
+	monitor   monitor
+	lookUpIPs func(ctx context.Context, host string) ([]string, error)
 	// The region's node has its own lanes, so that neither it nor the leader holds up the other.
 	nearby, far   lanes
 	waits, queues lane
@@ -76,7 +80,8 @@ type lanes struct {
 
 // New makes a Cluster. It connects at the first call.
 func New(settings Settings) *Cluster {
-	c := &Cluster{Settings: settings}
+	c := &Cluster{Settings: settings, lookUpIPs: lookUpIPs}
+	c.monitor.cluster, c.monitor.rules = c, newOverdue(settings.Region != "")
 	c.queuePlaces, c.turns.places = make(chan struct{}, queueConnections), make(chan struct{}, turnConnections)
 	c.probes.named = map[Address]string{}
 	c.probes.latest, c.probes.heardAt = map[Address]*probe{}, map[Address]time.Duration{}
@@ -107,26 +112,8 @@ func New(settings Settings) *Cluster {
 		l.cluster, l.limit = c, limit
 		connections += limit
 	}
-	c.transport = &http.Transport{
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return c.dial(ctx, Address{address, false})
-		},
-		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return c.dial(ctx, Address{address, true})
-		},
-		MaxConnsPerHost:     connections,
-		MaxIdleConnsPerHost: connections,
-		IdleConnTimeout:     30 * time.Second,
-		DisableCompression:  true,
-		// Go sends the head and a longer body in separate writes.
-		WriteBufferSize: 32 << 10,
-	}
+	c.transport, c.pinned.transports = newTransport(connections, c.dial), map[peer]*http.Transport{}
 	return c
-}
-
-// CloseIdleConnections closes the connections that carry no request.
-func (c *Cluster) CloseIdleConnections() {
-	c.transport.CloseIdleConnections()
 }
 
 // A result is what became of one send of a command.
@@ -187,10 +174,10 @@ func (c *Cluster) newRequest(ctx context.Context, node Address, path string, bod
 }
 
 // exchange sends a request once.
-func (c *Cluster) exchange(node Address, request *http.Request) result {
+func (c *Cluster) exchange(transport *http.Transport, node Address, request *http.Request) result {
 	var r result
 	// Go repeats a POST only if none of it was written, as long as it has no Idempotency-Key.
-	response, err := c.transport.RoundTrip(request)
+	response, err := transport.RoundTrip(request)
 	if err == nil {
 		r, err = c.read(node, response)
 	}
@@ -226,9 +213,20 @@ func (c *Cluster) read(node Address, response *http.Response) (result, error) {
 
 // probe asks a node whether it is alive.
 func (c *Cluster) probe(ctx context.Context, node Address, limit time.Duration) result {
+	return c.probePeer(ctx, peer{Address: node}, limit)
+}
+
+func (c *Cluster) probePeer(ctx context.Context, to peer, limit time.Duration) result {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	return c.exchange(node, c.newRequest(ctx, node, "/livez", nil))
+	var used *conn
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { used = got.Conn.(*conn) }})
+	sentAt := c.monitor.now()
+	r := c.exchange(c.transportTo(to), to.Address, c.newRequest(ctx, to.Address, "/livez", nil))
+	if r.err == nil && used != nil {
+		c.monitor.responded(used.peer, r.leader, sentAt, false)
+	}
+	return r
 }
 
 // clusterTime estimates the cluster's time after d, in milliseconds, or returns 0. The cluster is

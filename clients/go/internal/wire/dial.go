@@ -32,30 +32,24 @@ type dialError struct {
 	refusal *result // the node's answer to the question for its cluster
 }
 
-// dial connects to a node, and asks on that connection for its cluster. So a token never reaches
+// open connects to a node, and asks on that connection for its cluster. So a token never reaches
 // another cluster, and a node that hangs is noticed before anything is sent to it.
-func (c *Cluster) dial(ctx context.Context, node Address) (conn net.Conn, err error) {
-	// The calls may all have ended by now, and then none of them would leave the node.
-	defer func() {
-		if err != nil && ctx.Err() == nil {
-			c.route.leave(node, shunUnreachable)
-			c.near.leave(node)
-		}
-	}()
-	conn, err = c.connect(ctx, node)
+func (c *Cluster) open(ctx context.Context, to peer) (*conn, error) {
+	node, began := to.Address, c.monitor.now()
+	raw, err := c.connect(ctx, to)
 	if err != nil {
 		return nil, &dialError{error: err}
 	}
-	hello, closes, err := c.identify(conn, node)
+	hello, closes, err := c.identify(raw, node)
 	switch {
 	case err != nil:
 		if !errors.Is(err, os.ErrDeadlineExceeded) && c.route.isEndpoint(node) {
-			err = c.handshake(ctx, node)
+			err = c.handshake(ctx, to)
 		}
 	// Only the cluster that made a credential knows it well enough to deny it something.
 	case hello.answer.Code == "permission_denied":
 	case hello.answer.Outcome == "refused":
-		conn.Close()
+		raw.Close()
 		return nil, &dialError{errors.New(hello.answer.Detail), &hello}
 	case bytes.HasPrefix(hello.body, []byte("this port speaks only TLS")):
 		err = errors.New(needsTLS)
@@ -68,36 +62,44 @@ func (c *Cluster) dial(ctx context.Context, node Address) (conn net.Conn, err er
 	}
 	if err == nil {
 		c.HasResponded.Store(true)
+		c.monitor.responded(to, hello.leader, began, true)
 	}
 	if err != nil || closes {
-		conn.Close()
+		raw.Close()
 	}
 	if err == nil && closes {
 		// A gateway without keep-alive.
-		conn, err = c.connect(ctx, node)
+		raw, err = c.connect(ctx, to)
+	}
+	if err == nil {
+		err = raw.SetDeadline(time.Time{})
 	}
 	if err != nil {
 		return nil, &dialError{error: err}
 	}
-	return conn, conn.SetDeadline(time.Time{})
+	return &conn{Conn: raw, peer: to}, nil
 }
 
 // connect opens a connection, whose deadline is the end of the time for a dial.
-func (c *Cluster) connect(ctx context.Context, node Address) (net.Conn, error) {
+func (c *Cluster) connect(ctx context.Context, to peer) (net.Conn, error) {
 	deadline := time.Now().Add(c.DialTimeout)
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	conn, err := c.Dial(ctx, "tcp", node.HostPort)
+	dial := c.Dial
+	if dial == nil {
+		dial = new(net.Dialer).DialContext
+	}
+	conn, err := dial(ctx, "tcp", to.target())
 	if err != nil {
 		return nil, err
 	}
 	conn.SetDeadline(deadline)
-	if !node.TLS {
+	if !to.TLS {
 		return conn, nil
 	}
 	config := cmp.Or(c.TLS.Clone(), &tls.Config{})
 	config.RootCAs = cmp.Or(c.RootCAs.Reload(), config.RootCAs)
-	host, _, _ := net.SplitHostPort(node.HostPort)
+	host, _, _ := net.SplitHostPort(to.HostPort)
 	config.ServerName, config.NextProtos = cmp.Or(config.ServerName, host), nil
 	secured := tls.Client(conn, config)
 	if err := secured.HandshakeContext(ctx); err != nil {
@@ -129,8 +131,8 @@ func (c *Cluster) identify(conn net.Conn, node Address) (hello result, closes bo
 
 // handshake takes an endpoint that speaks no HTTP for an RPC port, whose handshake names the HTTP address
 // of its node. It returns what it has found out, as the reason why this dial has failed.
-func (c *Cluster) handshake(ctx context.Context, node Address) error {
-	conn, err := c.connect(ctx, node)
+func (c *Cluster) handshake(ctx context.Context, to peer) error {
+	conn, err := c.connect(ctx, to)
 	if err != nil {
 		return err
 	}
@@ -171,10 +173,10 @@ func (c *Cluster) handshake(ctx context.Context, node Address) error {
 			return errors.New("the node refused the handshake: " + cmp.Or(body.Reason, verdict))
 		}
 	}
-	behind, ok := named(node, answer["accepted"].HTTP)
+	behind, ok := named(to.Address, answer["accepted"].HTTP)
 	if !ok {
 		return errors.New("this RPC port does not tell the node's HTTP address: give that")
 	}
-	c.route.introduce(node, behind)
+	c.route.introduce(to.Address, behind)
 	return errors.New("it is an RPC port")
 }

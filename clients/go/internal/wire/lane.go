@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -52,8 +53,20 @@ type ticket struct {
 	dropped  bool
 }
 
+func (t *ticket) kind() flightKind {
+	switch {
+	case t.waits:
+		return waiting
+	// A lookup needs no leader, and has a short limit of its own.
+	case t.op == OpPurge, t.path == lookupPath:
+		return unrepeatable
+	}
+	return repeatable
+}
+
 // A trip is a request on its way.
 type trip struct {
+	lane   *lane
 	node   Address
 	wanted int // how many tickets still want its answer
 	cancel context.CancelCauseFunc
@@ -61,6 +74,10 @@ type trip struct {
 	isConnected, isCalledOff bool
 	// When it is over, its tickets wait for their results, however long a large answer takes to parse.
 	isOver bool
+
+	// Guarded by the mutex of the monitor.
+	flight flight
+	place  int
 }
 
 // A lane is a queue of sends with a bounded number of connections. What has gathered in it leaves as
@@ -168,12 +185,22 @@ func (l *lane) drop(t *ticket, evenIfSent bool) (node Address, sent bool) {
 	return t.trip.node, true
 }
 
+// callOff ends a request, unless it has a connection by now.
+func (l *lane) callOff(t *trip, why error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !t.isConnected && !t.isOver {
+		t.isCalledOff = true
+		t.cancel(why)
+	}
+}
+
 func (l *lane) sendAll() {
 	for {
 		// Callers that are ready to run get into this batch. A lone call loses no time by it.
 		runtime.Gosched()
 		ctx, cancel := context.WithCancelCause(context.Background())
-		batch := l.take(&trip{cancel: cancel})
+		batch := l.take(&trip{lane: l, cancel: cancel})
 		if len(batch) == 0 {
 			cancel(nil)
 			return
@@ -184,7 +211,7 @@ func (l *lane) sendAll() {
 		l.mu.Lock()
 		batch[0].trip.isOver = true
 		if batch[0].trip.isCalledOff {
-			r = result{node: r.node, err: errCalledOff, unsent: true}
+			r = result{node: r.node, err: context.Cause(ctx), unsent: true}
 		}
 		if r.err == nil && r.status < http.StatusTooManyRequests {
 			l.movedAt = time.Now()
@@ -266,7 +293,11 @@ func (l *lane) send(ctx context.Context, batch []*ticket) result {
 		l.mu.Unlock()
 		if isCalledOff {
 			got.Conn.Close() // a cancelled context alone does not keep the transport from writing
+			return
 		}
+		used := got.Conn.(*conn)
+		used.resets.Store(!slices.ContainsFunc(batch, func(t *ticket) bool { return t.op != OpAcquire }))
+		l.cluster.monitor.sent(first.trip, used.peer)
 	}})
 	request := l.cluster.newRequest(traced, node, path, body)
 	if traceParent != "" {
@@ -276,7 +307,9 @@ func (l *lane) send(ctx context.Context, batch []*ticket) result {
 		go l.cluster.watch(ctx, node, first.trip.cancel)
 	}
 	sentAt := clock.Now()
-	r := l.cluster.exchange(node, request)
+	l.cluster.monitor.begin(first.trip, first.kind())
+	r := l.cluster.exchange(l.cluster.transport, node, request)
+	l.cluster.monitor.end(first.trip, &r)
 	r.sentAt = sentAt
 	return r
 }

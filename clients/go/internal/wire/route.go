@@ -69,6 +69,17 @@ func (r *route) httpOf(index int) Address {
 	return r.endpoints[index].http
 }
 
+// all returns the HTTP addresses of the endpoints, as far as they are known.
+func (r *route) all() []Address {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	nodes := make([]Address, len(r.endpoints))
+	for i, e := range r.endpoints {
+		nodes[i] = e.http
+	}
+	return nodes
+}
+
 // heard takes note of the leader that a node has named. Behind a gateway its address may be out of
 // reach, so no call goes there before a probe in the background has had an answer.
 func (r *route) heard(from Address, leader string) {

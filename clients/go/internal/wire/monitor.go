@@ -1,0 +1,164 @@
+package wire
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"tenure/internal/clock"
+)
+
+// The monitor has already chosen the next node for a request that ends with one of these errors.
+var (
+	errOldLeader   = errors.New("the leader has changed")
+	errFoundSilent = errors.New("the node is silent")
+)
+
+// A monitor applies the rules of overdue.go to the requests in flight. They all share one timer, so a
+// request that gets its response in time costs no allocation.
+type monitor struct {
+	cluster *Cluster
+
+	mu    sync.Mutex
+	rules *overdue
+	clock runningClock
+	trips []*trip
+	timer *time.Timer
+}
+
+func (m *monitor) now() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.clock.read(clock.Now())
+}
+
+// begin adds a request that waits for its connection.
+func (m *monitor) begin(t *trip, kind flightKind) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := clock.Now()
+	t.flight = flight{kind: kind, peer: peer{Address: t.node}, since: m.clock.read(now)}
+	t.place, m.trips = len(m.trips), append(m.trips, t)
+	m.schedule(now, overdueMin)
+}
+
+func (m *monitor) sent(t *trip, to peer) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := clock.Now()
+	m.rules.sent(&t.flight, to, m.clock.read(now))
+	m.schedule(now, overdueMin)
+}
+
+// end removes a request, and notes its response if it has one.
+func (m *monitor) end(t *trip, r *result) {
+	m.mu.Lock()
+	last := len(m.trips) - 1
+	m.trips[last].place = t.place
+	m.trips[t.place] = m.trips[last]
+	m.trips[last], m.trips = nil, m.trips[:last]
+	var replaced string
+	if r.err == nil && t.flight.isSent {
+		now := m.clock.read(clock.Now())
+		m.rules.timed(&t.flight, now)
+		replaced = m.rules.responded(t.flight.peer, r.leader, t.flight.since, now)
+	}
+	m.mu.Unlock()
+	m.leaveLeader(replaced, t.node)
+}
+
+// responded notes the response to a probe, or the first response on a connection.
+func (m *monitor) responded(from peer, leader string, sentAt time.Duration, isFirst bool) {
+	m.mu.Lock()
+	now := m.clock.read(clock.Now())
+	if isFirst {
+		m.rules.connected(from.Address, now-sentAt)
+	}
+	replaced := m.rules.responded(from, leader, sentAt, now)
+	m.mu.Unlock()
+	m.leaveLeader(replaced, from.Address)
+}
+
+// leaveLeader keeps requests away from a replaced leader. Behind a load balancer, any idle connection
+// may lead there.
+func (m *monitor) leaveLeader(replaced string, responder Address) {
+	if replaced != "" {
+		old, _ := named(responder, replaced)
+		m.cluster.route.prefer(responder, old)
+		m.cluster.CloseIdleConnections()
+	}
+}
+
+// plan returns the order in which to dial the addresses of a name, and the head start of each.
+func (m *monitor) plan(node Address, ips []string) ([]string, time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.rules.ordered(node, ips), m.rules.dialLimit(node)
+}
+
+func (m *monitor) demote(p peer) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.rules.demote(p, m.clock.read(clock.Now()))
+}
+
+// schedule sets the timer unless it is set. It is never set for longer than overdueMin, so a new
+// request need not move it.
+func (m *monitor) schedule(now, after time.Duration) {
+	if m.clock.lookAt != 0 || after == never {
+		return
+	}
+	after = min(after, overdueMin)
+	if m.clock.lookAt = now + after; m.timer == nil {
+		m.timer = time.AfterFunc(after, m.look)
+	} else {
+		m.timer.Reset(after)
+	}
+}
+
+func (m *monitor) look() {
+	c := m.cluster
+	endpoints := c.route.all()
+	verdicts := map[*trip]verdict{}
+	m.mu.Lock()
+	now, next := m.clock.resume(clock.Now()), never
+	for _, t := range m.trips {
+		v, after := m.rules.look(&t.flight, now)
+		if next = min(next, after); v == inquire {
+			for _, p := range m.rules.questions(&t.flight, endpoints, now) {
+				go m.ask(p)
+			}
+		} else if v != stay {
+			verdicts[t] = v
+		}
+	}
+	responder := m.rules.responder.Address
+	m.schedule(clock.Now(), next)
+	m.mu.Unlock()
+
+	for t, v := range verdicts {
+		switch v {
+		case leaveOldLeader:
+			t.cancel(errOldLeader)
+		case leaveSlowDial:
+			c.route.prefer(responder, t.node)
+			t.lane.callOff(t, errNoConnection)
+		case leaveSilent:
+			// Otherwise the responder is another address of the same name.
+			if responder != t.node {
+				c.route.prefer(responder, t.node)
+				c.near.leave(t.node)
+			}
+			c.CloseIdleConnections()
+			t.cancel(errFoundSilent)
+		}
+	}
+}
+
+func (m *monitor) ask(p peer) {
+	m.cluster.probePeer(context.Background(), p, 2*m.cluster.DialTimeout)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.rules.asked(p)
+}

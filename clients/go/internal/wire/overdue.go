@@ -1,0 +1,334 @@
+package wire
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"net"
+	"slices"
+	"strings"
+	"time"
+)
+
+// These rules decide when a request without a response leaves its node. They do no I/O: see monitor.go.
+// A delay alone never causes a second write, because that would slow a slow cluster further. A request
+// leaves only if the leader has changed, or if its node is silent while another node responds.
+
+const (
+	// A response is overdue after 1.5 times the last response's time, within these bounds.
+	overdueMin, overdueMax = 250 * time.Millisecond, time.Second
+	// The pause between two questions grows with the age of the request, within these bounds.
+	questionPauseMin, questionPauseMax = 50 * time.Millisecond, time.Second
+	// maxQuestions limits the unanswered questions to one peer.
+	maxQuestions = 4
+	// probeAllowance is the minimum time that a peer gets to respond to a probe.
+	probeAllowance = 400 * time.Millisecond
+	// parkedAfter is the age at which a wait is assumed to be for a held record.
+	parkedAfter = 800 * time.Millisecond
+	// returnWindow is how long nodes may still name the previous leader. The header has no term.
+	returnWindow = 5 * time.Second
+	// lookInterval is the time between two looks at an overdue request.
+	lookInterval = 25 * time.Millisecond
+	// stallMin is how late a look must be to show that this process has stalled.
+	stallMin = 50 * time.Millisecond
+	// forgetAfter bounds the memory for names whose addresses keep changing.
+	forgetAfter = 10 * time.Minute
+
+	never = time.Duration(math.MaxInt64)
+)
+
+// A peer is the other end of a connection. ip is empty unless the client has resolved a name.
+type peer struct {
+	Address
+	ip string
+}
+
+// target returns the address to dial.
+func (p peer) target() string {
+	if p.ip == "" {
+		return p.HostPort
+	}
+	_, port, _ := net.SplitHostPort(p.HostPort)
+	return net.JoinHostPort(p.ip, port)
+}
+
+type flightKind int
+
+const (
+	repeatable flightKind = iota
+	// waiting means that the node may hold the request until the record changes.
+	waiting
+	// unrepeatable requests can leave only a slow dial.
+	unrepeatable
+)
+
+// A flight is what the rules know of a request.
+type flight struct {
+	kind    flightKind
+	peer    peer
+	isSent  bool
+	since   time.Duration // the start of the dial, and then the send
+	changes int           // of the leader, before the send
+}
+
+type verdict int
+
+const (
+	stay verdict = iota
+	// inquire means that the request stays, and that questions may be due.
+	inquire
+	leaveSlowDial
+	leaveOldLeader
+	leaveSilent
+)
+
+// A suspect is a peer that has been overdue.
+type suspect struct {
+	overdueAt time.Duration
+	isDemoted bool // it has not responded since overdueAt
+	// isProbed means that it has responded to nothing since a probe at firstProbeAt.
+	isProbed                  bool
+	firstProbeAt, lastProbeAt time.Duration
+	silentAt                  time.Duration // when a call found it silent, or 0
+}
+
+// overdue has the rules and their state. It is not safe for concurrent use.
+type overdue struct {
+	hasRegion bool
+
+	lastTook time.Duration
+	// responder has responded to the latest request that has a response, which was sent at respondedTo.
+	responder   peer
+	respondedTo time.Duration
+
+	leader, previous   string
+	namedAt, changedAt time.Duration
+	changes            int
+
+	setups   map[Address]time.Duration
+	ips      map[Address][]string
+	suspects map[peer]*suspect
+	asking   map[peer]int
+	askedAt  time.Duration
+	turn     int
+}
+
+func newOverdue(hasRegion bool) *overdue {
+	return &overdue{
+		hasRegion: hasRegion,
+		setups:    map[Address]time.Duration{},
+		ips:       map[Address][]string{},
+		suspects:  map[peer]*suspect{},
+		asking:    map[peer]int{},
+	}
+}
+
+// sent notes that a request has got its connection.
+func (o *overdue) sent(f *flight, to peer, now time.Duration) {
+	f.peer, f.isSent, f.since, f.changes = to, true, now, o.changes
+}
+
+// timed notes how long the response to a request has taken.
+func (o *overdue) timed(f *flight, now time.Duration) {
+	if f.kind == repeatable {
+		o.lastTook = now - f.since
+	}
+}
+
+// connected notes how long the setup of a connection has taken, including its first response.
+func (o *overdue) connected(node Address, took time.Duration) { o.setups[node] = took }
+
+// responded notes any response of the cluster. If the leader has changed, it returns the previous one.
+func (o *overdue) responded(from peer, leader string, sentAt, now time.Duration) (replaced string) {
+	if s := o.suspects[from]; s != nil {
+		s.isDemoted, s.isProbed, s.silentAt = false, false, 0
+	}
+	if sentAt >= o.respondedTo {
+		o.responder, o.respondedTo = from, sentAt
+	}
+	if leader == "" || sentAt < o.namedAt {
+		return ""
+	}
+	if o.namedAt = sentAt; strings.EqualFold(leader, o.leader) {
+		return ""
+	}
+	isReturn := strings.EqualFold(leader, o.previous) && now-o.changedAt < returnWindow
+	o.leader, o.previous, o.changedAt = leader, o.leader, now
+	if isReturn || o.previous == "" {
+		return ""
+	}
+	o.changes++
+	return o.previous
+}
+
+func (o *overdue) leads(p peer) bool {
+	return strings.EqualFold(o.leader, p.HostPort) || o.leader == p.target()
+}
+
+// dialLimit returns the time after which a dial is slow.
+func (o *overdue) dialLimit(node Address) time.Duration { return max(overdueMin, 2*o.setups[node]) }
+
+// demote makes later dials try this address of a name last, until it responds.
+func (o *overdue) demote(p peer, now time.Duration) *suspect {
+	s := o.suspects[p]
+	if s == nil {
+		maps.DeleteFunc(o.suspects, func(_ peer, s *suspect) bool { return now-s.overdueAt > forgetAfter })
+		s = &suspect{lastProbeAt: now - questionPauseMax}
+		o.suspects[p] = s
+	}
+	s.overdueAt, s.isDemoted = now, true
+	return s
+}
+
+// ordered notes the addresses of a name, and returns them in the order in which to dial them.
+func (o *overdue) ordered(node Address, ips []string) []string {
+	o.ips[node] = ips
+	rank := func(ip string) time.Duration {
+		if s := o.suspects[peer{node, ip}]; s != nil && s.isDemoted {
+			return s.overdueAt
+		}
+		return -1
+	}
+	return slices.SortedStableFunc(slices.Values(ips), func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
+}
+
+// look returns what a request must do now, and the time until the next look.
+func (o *overdue) look(f *flight, now time.Duration) (verdict, time.Duration) {
+	age := now - f.since
+	if !f.isSent {
+		return o.lookAtDial(f, age)
+	}
+	if f.kind == waiting {
+		if s := o.suspects[f.peer]; s != nil && s.silentAt > f.since {
+			return leaveSilent, lookInterval
+		}
+	}
+	if f.kind == unrepeatable || f.kind == waiting && age >= parkedAfter {
+		return stay, never
+	}
+	if left := min(max(o.lastTook*3/2, overdueMin), overdueMax) - age; left > 0 {
+		return stay, left
+	}
+	isSilent := f.kind == repeatable && o.isSilent(f, o.demote(f.peer, now), now)
+	switch {
+	case isSilent:
+		o.suspects[f.peer].silentAt = now
+		return leaveSilent, lookInterval
+	case f.changes != o.changes:
+		return leaveOldLeader, lookInterval
+	}
+	return inquire, lookInterval
+}
+
+func (o *overdue) lookAtDial(f *flight, age time.Duration) (verdict, time.Duration) {
+	// The region's node responds first even if it is cut off, and other nodes are far away.
+	if o.hasRegion {
+		return stay, never
+	}
+	if left := o.dialLimit(f.peer.Address) - age; left > 0 {
+		return stay, left
+	}
+	// If the same address responds, the transport gives that connection to the request.
+	if o.respondedTo > f.since && o.responder.Address != f.peer.Address && !o.leads(f.peer) {
+		return leaveSlowDial, lookInterval
+	}
+	return inquire, lookInterval
+}
+
+// isSilent reports whether another peer has responded to a request that was sent after the time for
+// the suspect's probe was over. That shows that neither this process nor its link is the cause.
+func (o *overdue) isSilent(f *flight, s *suspect, now time.Duration) bool {
+	if now-s.lastProbeAt > 2*questionPauseMax {
+		s.isProbed = false // that was an earlier incident
+	}
+	allowance := max(probeAllowance, 2*o.setups[f.peer.Address])
+	return s.isProbed && o.respondedTo > max(f.since, s.firstProbeAt+allowance) && !o.leads(f.peer)
+}
+
+// questions returns the peers whose /livez to request after the verdict inquire. The caller reports
+// the end of each request to asked.
+func (o *overdue) questions(f *flight, endpoints []Address, now time.Duration) (peers []peer) {
+	pause := min(max((now-f.since)/6, questionPauseMin), questionPauseMax)
+	others := o.others(f.peer, endpoints)
+	// A young wait is usually for a held record, so it does not probe its node.
+	if f.isSent && f.kind == repeatable && !slices.Contains(others, f.peer) && o.startProbe(f.peer, pause, now) {
+		peers = append(peers, f.peer)
+	}
+	if now-o.askedAt >= pause {
+		o.turn++
+		first := o.turn % len(others)
+		other := slices.MinFunc(slices.Concat(others[first:], others[:first]), func(a, b peer) int { return o.asking[a] - o.asking[b] })
+		if o.asking[other] < maxQuestions {
+			o.askedAt, peers = now, append(peers, other)
+		}
+	}
+	for _, p := range peers {
+		o.asking[p]++
+	}
+	return peers
+}
+
+func (o *overdue) startProbe(p peer, pause, now time.Duration) bool {
+	s := o.suspects[p]
+	if s.isProbed {
+		pause = max(pause, probeAllowance)
+	}
+	if now-s.lastProbeAt < pause {
+		return false
+	}
+	s.lastProbeAt = now
+	if o.asking[p] >= maxQuestions {
+		return false
+	}
+	if !s.isProbed {
+		s.isProbed, s.firstProbeAt = true, now
+	}
+	return true
+}
+
+// others returns the peers that may know more than p does.
+func (o *overdue) others(p peer, endpoints []Address) (others []peer) {
+	for _, node := range endpoints {
+		if node != p.Address {
+			others = append(others, peer{Address: node})
+		}
+	}
+	for _, ip := range o.ips[p.Address] {
+		if p.ip != "" && ip != p.ip {
+			others = append(others, peer{p.Address, ip})
+		}
+	}
+	if others == nil {
+		// Behind a load balancer, another connection may lead to another node.
+		return []peer{{Address: p.Address}}
+	}
+	return others
+}
+
+// asked notes the end of a question, with or without a response.
+func (o *overdue) asked(p peer) {
+	if o.asking[p]--; o.asking[p] == 0 {
+		delete(o.asking, p)
+	}
+}
+
+// A runningClock gives the rules their time. It stands still while a look is late, so that a stall of
+// this process does not count against a node.
+type runningClock struct {
+	lookAt  time.Duration // when the next look is due, or 0 if none is
+	stalled time.Duration
+}
+
+func (c *runningClock) read(now time.Duration) time.Duration {
+	if c.lookAt != 0 {
+		now = min(now, c.lookAt+stallMin)
+	}
+	return now - c.stalled
+}
+
+// resume is read for the start of a look.
+func (c *runningClock) resume(now time.Duration) time.Duration {
+	running := c.read(now)
+	c.lookAt, c.stalled = 0, now-running
+	return running
+}
