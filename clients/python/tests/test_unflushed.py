@@ -8,10 +8,11 @@ from typing import Any, Callable
 
 import fastapi
 import pytest
-from sqlalchemy import case, event, select, text
-from sqlalchemy.exc import IntegrityError
+from sqlalchemy import JSON, Column, ForeignKey, Integer, Table, Text, case, event, select, text
+from sqlalchemy.exc import IntegrityError, StatementError
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Session, sessionmaker
+from sqlalchemy.orm import DeclarativeBase, Session, relationship, sessionmaker
+from sqlalchemy.orm.attributes import flag_modified
 
 from cluster import PATIENCE
 from scripted import Node
@@ -89,6 +90,13 @@ def fail_at_commit(db: Session) -> None:
 
     event.listen(db, "after_flush", violate, once=True)
     with pytest.raises(IntegrityError):
+        db.commit()
+    db.rollback()
+
+
+def fail_at_insert(db: Session) -> None:
+    db.add(Order(name="invalid", value="no number"))
+    with pytest.raises(StatementError):
         db.commit()
     db.rollback()
 
@@ -284,3 +292,107 @@ async def test_an_action_that_commits_and_refreshes(shop: Shop, commits_again: b
             db.commit()
 
     assert await shop.play(handler) == (["complete" if commits_again else "abandon"], [7])
+
+
+@pytest.mark.parametrize("count", [100, 101, 120])
+async def test_many_entities_that_are_added_again_after_a_failed_commit(
+    shop: Shop, count: int
+) -> None:
+    def handler(db: Session, _: Session) -> None:
+        orders = [Order(name=shop.name, value=it) for it in range(count)]
+        shop.worker.once_many("items", orders, lambda it: str(it.value), db.add, join=True)
+        fail_at_insert(db)
+        db.add_all(orders)
+        db.commit()
+
+    assert await shop.play(handler) == (["complete"] * count, list(range(count)))
+
+
+async def test_a_merged_copy_is_not_the_actions_entity(
+    shop: Shop, caplog: pytest.LogCaptureFixture
+) -> None:
+    def handler(db: Session, _: Session) -> None:
+        shop.once(db.add, order := Order(name=shop.name, value=1))
+        fail_at_insert(db)
+        db.merge(order)
+        db.commit()
+
+    assert await shop.play(handler) == (["abandon"], [1])
+    assert sum("`add` the same object" in it and "receipt" in it for it in caplog.messages) == 1
+
+
+class Wide(DeclarativeBase):
+    pass
+
+
+class Row(Wide):
+    __table__ = Table(
+        "wide_rows",
+        Wide.metadata,
+        Column("id", Integer, primary_key=True),
+        Column("parent", ForeignKey("wide_rows.id")),
+        Column("tags", JSON),
+        *(Column(f"text{it}", Text) for it in range(20)),
+    )
+    children = relationship("Row")
+
+
+def wide_row() -> Any:
+    return Row(tags=[], children=[], **{f"text{it}": uuid.uuid4().hex for it in range(20)})
+
+
+def after_ten_wide_adds(shop: Shop, db: Session) -> Any:
+    """Returns a stored row that already has an unflushed change."""
+    Wide.metadata.create_all(shop.engine)
+    db.expire_on_commit = db.autoflush = False
+    db.add(row := wide_row())
+    db.commit()
+    row.text0 = "the handler's"
+    shop.worker.once_many("rows", range(10), str, lambda _: db.add(wide_row()), join=True)
+    return row
+
+
+async def test_an_assignment_that_a_refresh_discards_after_wide_adds(shop: Shop) -> None:
+    def handler(db: Session, _: Session) -> None:
+        row = after_ten_wide_adds(shop, db)
+        shop.once(setattr, row, "text1", "the action's")
+        db.refresh(row)
+        db.commit()
+
+    assert sorted((await shop.play(handler))[0]) == ["abandon"] + ["complete"] * 10
+
+
+def flag_tags(row: Any) -> None:
+    row.tags.append("new")
+    flag_modified(row, "tags")
+
+
+@pytest.mark.parametrize(
+    ("action", "has_written"),
+    [
+        pytest.param(lambda _: None, False, id="mail"),
+        pytest.param(lambda row: setattr(row, "text0", "the action's"), True, id="assign again"),
+        pytest.param(lambda row: delattr(row, "text1"), True, id="delete an attribute"),
+        pytest.param(flag_tags, True, id="flag"),
+        pytest.param(lambda row: row.children.append(wide_row()), True, id="append"),
+    ],
+)
+async def test_an_action_beside_a_rollback_after_wide_adds(
+    shop: Shop, action: Callable[[Any], None], has_written: bool
+) -> None:
+    def handler(db: Session, _: Session) -> None:
+        shop.once(action, after_ten_wide_adds(shop, db))
+        db.rollback()
+
+    assert (await shop.play(handler))[0].count("abandon") == 10 + has_written
+
+
+async def test_a_second_change_to_a_collection(shop: Shop) -> None:
+    def handler(db: Session, _: Session) -> None:
+        row = after_ten_wide_adds(shop, db)
+        first, second, *_rest = db.new
+        row.children.append(first)
+        shop.once(row.children.append, second)
+        db.rollback()
+
+    assert (await shop.play(handler))[0] == ["abandon"] * 11

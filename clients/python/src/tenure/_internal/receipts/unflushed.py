@@ -8,21 +8,27 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from sqlalchemy import event, inspect
-from sqlalchemy.orm import InstanceState, Session, SessionTransaction
+from sqlalchemy import event
+from sqlalchemy.orm import Session, SessionTransaction
 
+from tenure._internal.receipts.changes import (
+    Entities,
+    Snapshots,
+    changed_between,
+    take_snapshots,
+    unflushed_ids,
+)
 from tenure._internal.receipts.dialects import is_write
 from tenure._internal.receipts.ledger import Ledger
 from tenure._internal.receipts.request import JOIN_STEP, Join, OpenRequest
+from tenure.cluster import log
 from tenure.receipts.sqlalchemy_2 import Connection
 
-MAX_COMPARED = 100
-"""With more unflushed entities, each joined action is assumed to have changed one. Comparing them
-all would make ``once_many`` quadratic."""
-
-Changes = dict[tuple[int, str, int], object]
-"""The ID of an entity, what has changed, and the ID of a value. Values are compared by identity,
-because ``==`` builds SQL for some. The dictionary holds them, so that their IDs stay unique."""
+NOT_ADDED_AGAIN = (
+    "the session has discarded an entity that a joined action added, and has then flushed others. "
+    "If one of them is a copy, as from `merge`, a retry repeats that write: `add` the same object "
+    "again, or use a receipt"
+)
 
 
 @dataclass
@@ -30,11 +36,24 @@ class _Action:
     """What one action has left in one session."""
 
     ledger: Ledger
-    changes: Changes | None
+    changed: Entities | None
     """None if the session has too many to compare."""
+    added: Entities
     transaction: SessionTransaction | None
     """None while its entities are discarded."""
     has_written: bool = False
+    may_be_copied: bool = False
+    """Whether the session has flushed while the added entities were discarded."""
+
+
+@dataclass
+class _Before:
+    """One session, just before an action."""
+
+    snapshots: Snapshots | None
+    added: list[object]
+    """The session's own list, which grows until a flush or a rollback replaces it."""
+    added_count: int
 
 
 class Unflushed:
@@ -56,7 +75,7 @@ class Unflushed:
         self._writes += is_write(sql)
 
     def _before_action(self) -> Join:
-        before = [(watched, watched.changes()) for watched in self._sessions]
+        before = [(watched, watched.before_action()) for watched in self._sessions]
         statements, writes = self._statements, self._writes
 
         def join(ledger: Ledger) -> None:
@@ -70,9 +89,11 @@ class Unflushed:
         return join
 
     def _give_up(self) -> None:
-        for watched in self._sessions:
-            for action in watched.actions:
-                action.ledger.settle(JOIN_STEP, False)
+        actions = [action for watched in self._sessions for action in watched.actions]
+        for action in actions:
+            action.ledger.settle(JOIN_STEP, False)
+        if any(action.may_be_copied and not action.has_written for action in actions):
+            log.warning(NOT_ADDED_AGAIN)
 
 
 class _Session:
@@ -82,37 +103,53 @@ class _Session:
         self._request, self.session = request, session
         self.actions: list[_Action] = []
         self._unflushed: list[_Action] = []
-        self._has_committed = self._has_too_many = False
-        for name in ("after_flush", "after_commit", "after_transaction_end"):
+        self._has_committed = False
+        self._snapshots: Snapshots | None = {}
+        self._added: list[object] = []
+        for name in (
+            "transient_to_pending",
+            "after_flush",
+            "after_commit",
+            "after_transaction_end",
+        ):
             event.listen(session, name, getattr(self, name))
 
-    def changes(self) -> Changes | None:
+    def _take_snapshots(self) -> Snapshots | None:
         """Even counting is linear, so too many stay too many until a flush or a rollback."""
-        changes = None if self._has_too_many else _changes(self.session)
-        self._has_too_many = changes is None
-        return changes
+        if self._snapshots is not None:
+            self._snapshots = take_snapshots(self.session, self._snapshots)
+        return self._snapshots
 
-    def follow(self, ledger: Ledger, earlier: Changes | None) -> bool:
+    def before_action(self) -> _Before:
+        return _Before(self._take_snapshots(), self._added, len(self._added))
+
+    def follow(self, ledger: Ledger, before: _Before) -> bool:
         """Returns whether the action that has just returned has left changes here."""
-        changes = self.changes()
-        if changes is not None and earlier is not None:
-            changes = {key: value for key, value in changes.items() if key not in earlier}
-        if changes == {}:
+        snapshots = self._take_snapshots()
+        changed = None if snapshots is None else changed_between(before.snapshots or {}, snapshots)
+        if changed == {}:
             return False
-        action = _Action(ledger, changes, _innermost(self.session))
+        since = self._added[before.added_count :] if self._added is before.added else self._added
+        added = {id(it): it for it in since if it in self.session}
+        action = _Action(ledger, changed, added, _innermost(self.session))
         self.actions.append(action)
         self._unflushed.append(action)
         return True
 
+    def transient_to_pending(self, _: Session, entity: object) -> None:
+        self._added.append(entity)
+
     def after_flush(self, session: Session, _: object) -> None:
         actions, self._unflushed = self._unflushed, []
-        flushed = set(map(id, _entities(session))) if actions else set()
+        self._snapshots, self._added = {}, []
+        flushed = unflushed_ids(session) if actions else set()
         for action in actions:
-            if action.changes is None or any(key[0] in flushed for key in action.changes):
+            if action.changed is None or not flushed.isdisjoint(action.changed):
                 action.has_written = True
                 action.transaction = action.transaction or _innermost(session)
                 self._request.note_sent(action.ledger)
             else:
+                action.may_be_copied |= bool(action.added) and action.transaction is None
                 self._unflushed.append(action)
 
     def after_commit(self, _: Session) -> None:
@@ -120,15 +157,14 @@ class _Session:
 
     def after_transaction_end(self, _: Session, ended: SessionTransaction) -> None:
         has_committed, self._has_committed = self._has_committed, False
-        self._has_too_many = False
+        self._snapshots, self._added = {}, []
         for action in self.actions:
             if action.transaction is not ended:
                 continue
             action.transaction = ended.parent if has_committed and action.has_written else None
             if not action.has_written:
                 # The handler may add the same entities again, as after a unique violation.
-                changes = action.changes or {}
-                action.changes = {key: it for key, it in changes.items() if key[1] == "add"}
+                action.changed = action.added
             elif not has_committed:
                 action.ledger.settle(JOIN_STEP, False)
         self.actions = [it for it in self.actions if it.transaction or not it.has_written]
@@ -136,25 +172,3 @@ class _Session:
 
 def _innermost(session: Session) -> SessionTransaction | None:
     return session.get_nested_transaction() or session.get_transaction()
-
-
-def _entities(session: Session) -> list[object]:
-    return [*session.new, *session.dirty, *session.deleted]
-
-
-def _changes(session: Session) -> Changes | None:
-    """None if there are too many."""
-    entities = _entities(session)
-    if len(entities) > MAX_COMPARED:
-        return None
-    changes: Changes = {(id(it), "add", 0): it for it in session.new}
-    changes |= {(id(it), "delete", 0): it for it in session.deleted}
-    for entity in entities:
-        state: InstanceState[object] = inspect(entity, raiseerr=True)
-        # Some mapped attributes have no history, such as a discriminator that is an expression.
-        for key in set(state.attrs.keys()) - state.unmodified:
-            history = state.attrs[key].history
-            for sign, values in (("+", history.added), ("-", history.deleted)):
-                for value in values:
-                    changes[id(entity), sign + key, id(value)] = entity, value
-    return changes
