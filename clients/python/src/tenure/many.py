@@ -10,14 +10,14 @@ from tenure import clock
 from tenure._internal.call import unpatched
 from tenure._internal.call.steps import Call, Pause, together
 from tenure._internal.lease import joining
-from tenure._internal.lease.acquire import acquire_lease, in_progress
+from tenure._internal.lease.acquire import acquire_lease, as_attempt
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.ending import Cause
 from tenure._internal.lease.hold import Holding
-from tenure._internal.lease.withdrawal import or_withdraw, withdraw
+from tenure._internal.lease.withdrawal import Attempt
 from tenure._internal.receipts.request import Join, open_request
 from tenure._internal.value.interrupts import is_interrupt
-from tenure.answers import InProgress, Payload, Replay
+from tenure.answers import Payload, Replay
 from tenure.codec import decode
 from tenure.commands import Acquire, Key, key_text
 from tenure.errors import (
@@ -25,7 +25,6 @@ from tenure.errors import (
     FingerprintMismatch,
     LeaseLost,
     NoResult,
-    OutcomeUnknown,
     ResultNotKept,
     ResultNotSerializable,
     ResultTooLarge,
@@ -191,14 +190,9 @@ class Many:
             self._manager, command, lease, limits, on_error=on_error, is_bulk=True, codec=codec
         )
         try:
-            answer = yield from or_withdraw(self._manager, command, limits, call)
+            answer = yield from as_attempt(Attempt(self._manager, command, limits), call)
         except TenureError as error:
-            # Whatever became of a send without an answer, another holder has the item now.
-            seen = error.seen if isinstance(error, OutcomeUnknown) else None
-            found = in_progress(seen) if isinstance(seen, InProgress) else error
-            if found is not error:
-                withdraw(self._manager, command, limits)
-            entry.outcome = _undone(found)
+            entry.outcome = _undone(error)
             return
         if isinstance(answer, Replay):
             entry.payload = answer.payload

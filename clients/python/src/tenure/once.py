@@ -13,12 +13,12 @@ from tenure import clock
 from tenure._internal.call.client import Limits
 from tenure._internal.call.steps import Call, Pause
 from tenure._internal.lease import joining
-from tenure._internal.lease.acquire import acquire_lease
+from tenure._internal.lease.acquire import acquire_lease, as_attempt
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.ending import Cause, Ending, cause_of
 from tenure._internal.lease.hold import Holding
 from tenure._internal.lease.pending import complete_early
-from tenure._internal.lease.withdrawal import or_withdraw
+from tenure._internal.lease.withdrawal import Attempt
 from tenure._internal.receipts.drivers import in_django_transaction, warn_in_django_transaction
 from tenure._internal.receipts.request import Join, OpenRequest, open_request
 from tenure._internal.value.frozen import quick_init
@@ -350,7 +350,8 @@ class Run:
             codec=options.codec,
         )
         if not self._attempt:
-            call = or_withdraw(manager, command, limits, call, hides_attempt=options.hides_attempt)
+            own = Attempt(manager, command, limits)
+            call = as_attempt(own, call, hides_attempt=options.hides_attempt)
         return self._waiting(call) if options.limits.wait else call
 
     def _waiting(self, call: Call[T]) -> Call[T]:

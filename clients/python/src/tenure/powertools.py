@@ -47,7 +47,7 @@ from aws_lambda_powertools.utilities.idempotency.persistence.datarecord import (
 from tenure._internal.call import operations
 from tenure._internal.lease.ending import cause_of
 from tenure._internal.lease.hold import Holding
-from tenure._internal.lease.withdrawal import or_withdraw
+from tenure._internal.lease.withdrawal import Attempt
 from tenure._internal.value.defaults import LEASE_MAX, LEASE_MIN
 from tenure.answers import Absent, Acquired, InProgress, Payload, RecordInProgress, Replay
 from tenure.codec import Json, decode, is_mark, mark
@@ -208,15 +208,16 @@ class TenurePersistenceLayer(BasePersistenceLayer):
         lease = min(max(lease_ms / 1000, LEASE_MIN), LEASE_MAX)
         key, fingerprint = record_key(data_record.idempotency_key), self._fingerprint(data_record)
         command = Acquire(self._scope, key, lease, self._ttl_ms / 1000, fingerprint=fingerprint)
+        limits = cluster.limits(None)
+        attempt = Attempt(self._client._keeper, command, limits)
         try:
-            manager, limits = self._client._keeper, cluster.limits(None)
-            call = operations.acquire(cluster, command, limits)
-            call = or_withdraw(manager, command, limits, call, hides_attempt=True)
+            call = attempt.run(operations.acquire(cluster, command, limits), hides_attempt=True)
             answer = self._client._connections().drive(call)
         except FingerprintMismatch as error:
             raise _other_payload() from error
         if isinstance(answer, Acquired):
             invocation.holding = Holding(self._client._keeper, command, answer, lease)
+            attempt.withdraw_after(invocation.holding)
             return
         if not isinstance(answer, InProgress):
             found = _completed(data_record, answer, now_ms)

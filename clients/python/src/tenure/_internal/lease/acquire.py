@@ -8,9 +8,10 @@ from functools import partial
 from tenure import clock
 from tenure._internal.call import operations
 from tenure._internal.call.client import Limits
-from tenure._internal.call.steps import Call, Send
+from tenure._internal.call.steps import Call, Send, T
 from tenure._internal.lease.ending import Cause, Ending
 from tenure._internal.lease.hold import Holding, LeaseManager, key_of
+from tenure._internal.lease.withdrawal import Attempt
 from tenure._internal.value.defaults import HEARTBEATS
 from tenure.answers import InProgress, Replay
 from tenure.codec import Codec
@@ -22,6 +23,18 @@ def in_progress(answer: InProgress) -> AlreadyInProgress:
     """The error for a record that another holder has."""
     details = answer.fingerprint_differs, answer.expired
     return AlreadyInProgress(answer.retry_after_ms, answer.holder, answer.token, *details)
+
+
+def as_attempt(attempt: Attempt, call: Call[T], *, hides_attempt: bool = False) -> Call[T]:
+    """Runs the acquire of an attempt that the client has chosen. If a resend finds another holder,
+    the call reports that, and the withdrawal deals with the earlier send."""
+    try:
+        return (yield from attempt.run(call, hides_attempt=hides_attempt))
+    except OutcomeUnknown as unknown:
+        if not isinstance(unknown.seen, InProgress):
+            raise
+        attempt.withdraw()
+        raise in_progress(unknown.seen) from None
 
 
 def acquire_lease(

@@ -6,7 +6,7 @@ Its grant may commit although nobody will use it, and would then block the key f
 from __future__ import annotations
 
 import logging
-from typing import Any, Protocol
+from typing import Any, Callable, Protocol, runtime_checkable
 
 from tenure import clock
 from tenure._internal.call import operations
@@ -26,6 +26,13 @@ class LeaseManager(Protocol):
     cluster: Cluster
 
     def withdraw(self, withdrawal: Withdrawal) -> None: ...
+
+
+@runtime_checkable
+class Held(Protocol):
+    """What an attempt needs of :class:`tenure._internal.lease.hold.Holding`."""
+
+    def after_ending(self, callback: Callable[[], None]) -> None: ...
 
 
 class Withdrawal:
@@ -96,6 +103,8 @@ class Attempt:
                 self.is_in_doubt |= getattr(event, "status", None) != 200 and may_commit(event)
         except StopIteration as done:
             value: T = done.value
+            if self.is_in_doubt and isinstance(value, Held):
+                self.withdraw_after(value)
             return value
         except OutcomeUnknown as unknown:
             if hides_attempt:
@@ -108,6 +117,12 @@ class Attempt:
             call.close()
             self.withdraw()
             raise
+
+    def withdraw_after(self, holding: Held) -> None:
+        """Keeps a late copy of the acquire from taking the record again. It waits until the cluster
+        has confirmed a release or an abandon, because withdrawing a held lease would end it."""
+        if self.is_in_doubt:
+            holding.after_ending(self.withdraw)
 
     def withdraw(self) -> None:
         """Withdraws it in the background, if it may have been sent. Any thread may call this."""
@@ -123,13 +138,6 @@ def _may_be_sent(send: Send) -> bool:
     return send.sent_at > 0 and (send.event.sent if isinstance(send.event, NoAnswer) else True)
 
 
-def or_withdraw(
-    manager: LeaseManager,
-    command: Acquire,
-    limits: Limits,
-    call: Call[T],
-    *,
-    hides_attempt: bool = False,
-) -> Call[T]:
+def or_withdraw(manager: LeaseManager, command: Acquire, limits: Limits, call: Call[T]) -> Call[T]:
     """Runs an acquire as an :class:`Attempt`."""
-    return Attempt(manager, command, limits).run(call, hides_attempt=hides_attempt)
+    return Attempt(manager, command, limits).run(call)

@@ -183,9 +183,6 @@ class LockCall(WaitingCall):
             else:
                 if isinstance(answer, Replay):
                     raise AlreadyComplete(answer)
-                if self._attempt.is_in_doubt:
-                    # A late copy of the acquire must not take the lock again.
-                    answer.after_ending(self._attempt.withdraw)
                 return answer
             yield Pause(min(pause, left()))
 
