@@ -13,6 +13,7 @@ from typing import Any, Callable, Literal
 from tenure._internal.call.client import Limits
 from tenure._internal.call.credential import Watched
 from tenure._internal.call.liveness import Liveness
+from tenure._internal.call.overdue import Overdue
 from tenure._internal.call.route import Route
 from tenure._internal.call.trace import UNWATCHED, Instruments, Watch
 from tenure._internal.value.defaults import (
@@ -92,6 +93,7 @@ class Cluster:
 
     def __post_init__(self) -> None:
         self.liveness = Liveness(self)
+        self.overdue = Overdue(self)
         self.loop_answers: dict[tuple[str, int], list[Any]] = {}
         """Internal: the last addresses of each name that only an event loop's resolver knows."""
 

@@ -155,6 +155,7 @@ def first_send(
     else:
         send.op = op
     send.deadline, send.queues, send.trace = send.queued_at + whole, queues, traceparent()
+    send.is_repeatable = True
     return send
 
 
@@ -228,6 +229,7 @@ def deliver(
                     send.op = request.op
                 send.trace, send.unwanted, send.is_near = trace, request.unwanted, was_near
                 send.queues = limits.queues and not is_hurried
+                send.is_repeatable = request.repeat is not Repeat.NAMELESS
                 event = yield send
             if request.rotation is not None:
                 request.rotation.leave()
@@ -307,7 +309,7 @@ def deliver(
                 unsettled |= event.sent and request.repeat is not Repeat.READ
                 if not event.sent:
                     route.near.leave(address)
-                found = yield from _move_on(address, event, route, deadline)
+                found = yield from move_on(address, event, route, deadline)
                 # The last send may have had no time. Then an earlier obstacle says more.
                 if not obstacles or clock.monotonic() < deadline:
                     obstacles[address] = found
@@ -407,7 +409,7 @@ def _search(route: Route, deadline: float) -> Call[None]:
             route.near.asked[endpoint] = began
             event = yield Send(Kind.OTHER, address, "GET", "/livez", None, until - began)
             if isinstance(event, NoAnswer) and event.is_no_http:
-                yield from _move_on(address, event, route, until)
+                yield from move_on(address, event, route, until)
                 continue
             region = event.headers.get("x-tenure-region") if isinstance(event, Response) else None
             if region == route.near.region:
@@ -418,7 +420,7 @@ def _search(route: Route, deadline: float) -> Call[None]:
     route.near.node = min(found, key=found.__getitem__, default=None)
 
 
-def _move_on(address: Address, failed: NoAnswer, route: Route, deadline: float) -> Call[str]:
+def move_on(address: Address, failed: NoAnswer, route: Route, deadline: float) -> Call[str]:
     """Finds the HTTP port of the node if ``address`` is its RPC port. Otherwise goes on with
     another endpoint. Returns the obstacle."""
     why = failed.why
@@ -431,7 +433,8 @@ def _move_on(address: Address, failed: NoAnswer, route: Route, deadline: float) 
                 why = str(error)
             else:
                 return "it is an RPC port"
-    route.leave(address)
+    if not failed.keeps_address:
+        route.leave(address)
     return why
 
 

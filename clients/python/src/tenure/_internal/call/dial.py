@@ -12,12 +12,14 @@ import contextlib
 import json
 import socket
 import ssl
-from typing import Generic, Protocol, TypeVar
+import struct
+from typing import Any, Generic, Protocol, TypeVar
 
 from tenure import clock
 from tenure._internal.call import unpatched
 from tenure._internal.call.handshake import ADVICE, NEEDS_TLS, TLS_ONLY
 from tenure._internal.call.http1 import Response, request
+from tenure._internal.call.overdue import Overdue, Peer
 from tenure._internal.call.route import Address
 from tenure._internal.call.steps import Call, Kind, NoAnswer, Send
 from tenure.cluster import Cluster, log
@@ -95,6 +97,13 @@ def probe_leader(address: Address, cluster: Cluster) -> Call[None]:
         log.info("calls go through the endpoints, not to the leader at %s: %s", address, why)
 
 
+def discard_unsent(raw: Any) -> None:
+    """Makes closing a socket reset its connection. After an orderly close, the kernel would still
+    deliver the request when the node is back."""
+    with contextlib.suppress(OSError):
+        raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+
 def explain(error: Exception) -> str:
     """What an error of a connection means, in one line."""
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -112,6 +121,7 @@ class Pooled(Protocol):
     """A connection in a pool."""
 
     address: Address
+    peer: Peer
     rested_since: float
     is_checked: bool
     """Whether its own first request has checked the cluster."""
@@ -133,17 +143,18 @@ class Pool(Generic[Connection]):
         self._idle: list[Connection] = []
         self._is_closed = False
 
-    def take(self, address: Address) -> Connection | None:
-        """An open connection to this address, if there is one."""
+    def take(self, send: Send, overdue: Overdue) -> Connection | None:
+        """An open connection for this send, if there is one."""
         for connection in self._idle[::-1]:
-            if connection.address != address:
+            if connection.address != send.address or not overdue.suits(send, connection.peer):
                 continue
             try:
                 self._idle.remove(connection)
             except ValueError:
                 continue
             is_recent = clock.monotonic() - connection.rested_since < IDLE_SECONDS
-            if is_recent and not _is_stale(connection.fileno()):
+            is_usable = is_recent and not overdue.is_outdated(connection.peer)
+            if is_usable and not _is_stale(connection.fileno()):
                 return connection
             connection.close()
         return None

@@ -29,12 +29,13 @@ ROOM = {
     Kind.HEARTBEAT: 8,
     Kind.SINGLE: 24,
     Kind.LOOKUP: 4,
+    Kind.QUESTION: 16,
 }
 """Most requests in flight: for each node, and waits for all nodes together."""
 NEAR_ROOM = {**ROOM, Kind.ACQUIRE: 8, Kind.HOLDER: 24}
 """Maximum requests in flight to the node of the client's region, whose writes take a round trip
 over the WAN."""
-_UNQUEUED = WAITS | {Kind.SINGLE}
+_UNQUEUED = WAITS | {Kind.SINGLE, Kind.QUESTION}
 BATCH_COMMANDS = 128
 BATCH_BYTES = 512 * 1024
 """Most bytes of a batch. A node takes 1 MiB of payloads."""
@@ -86,6 +87,11 @@ class Bundle:
         sampled = (send.trace for send in self.sends if send.trace and send.trace.endswith("1"))
         path = first.path if self._is_lookup else "/v1/batch"
         return http1.request("POST", host, path, body, credential, next(sampled, None))
+
+    def has_only_acquires(self) -> bool:
+        """Whether the request should be lost once it is given up. A late acquire blocks its key,
+        but a late complete keeps an action from running again."""
+        return all(send.path in ("/v1/acquire", "/v1/acquire_slot") for send in self.sends)
 
     def split(self, event: Event) -> list[Event]:
         """The result of each send."""
@@ -233,7 +239,7 @@ class Lanes:
             return bundle.sends
         # The queue would meet the same fate, one bundle after the other.
         queued = [send for send in lane.queue if send.address == bundle.address]
-        if queued and first.sent:
+        if queued and first.sent and not first.keeps_address:
             self._cluster.route.leave(bundle.address)
         for send in queued:
             del lane.queue[send]

@@ -41,6 +41,8 @@ class Kind(enum.IntEnum):
     """An acquire for the region's node. It shares no request, because it may be a duplicate."""
     LOOKUP = enum.auto()
     """An acquire that the region's node answers only if it needs no leader. It changes nothing."""
+    QUESTION = enum.auto()
+    """A request for ``/livez`` while a response is overdue. Its response names the leader."""
 
 
 WAITS = frozenset([Kind.WAIT, Kind.LOCK_WAIT, Kind.LOCK_TURN])
@@ -55,6 +57,8 @@ class NoAnswer:
     why: str
     is_no_http: bool = False
     """Whether something accepted the connection and then did not speak HTTP."""
+    keeps_address: bool = False
+    """Whether its address is still the best one for the next send."""
 
 
 class Returned(enum.Enum):
@@ -76,6 +80,10 @@ class Send:
     """Send this to ``address``, and wait for the answer for at most ``budget`` seconds."""
 
     is_over = False
+    is_repeatable = False
+    """Whether its call sends it again if it is given up while its response is overdue."""
+    socket_address: object = None
+    """The only IP address and port that it may go to, if its host has several."""
     hang_up: Callable[[], object] | None = None
     """Closes the connection of a wait that is in flight. Any thread may call it."""
 

@@ -23,6 +23,7 @@ from tenure._internal.call.dial import (
     Read,
     Reads,
     check,
+    discard_unsent,
     explain,
     hello,
     probe,
@@ -31,6 +32,7 @@ from tenure._internal.call.dns import Lookups, is_literal
 from tenure._internal.call.http1 import NotHttp, Reader, Response
 from tenure._internal.call.lanes import BATCH_COMMANDS, GIVEN_UP, Bundle, Lane, Lanes, wake
 from tenure._internal.call.liveness import INTERVAL, SilenceWatch
+from tenure._internal.call.overdue import SILENT, Peer
 from tenure._internal.call.route import Address
 from tenure._internal.call.steps import WAITS, Call, Event, Kind, NoAnswer, Pause, Send
 from tenure.cluster import Cluster
@@ -41,12 +43,11 @@ SWEEP = 0.005
 """Fewest seconds between two looks at all deadlines."""
 STALL = 0.1
 """The event loop has stalled if it is this many seconds late."""
-SILENT = NoAnswer(True, "the node is silent")
 
 
 class _Connection(asyncio.BufferedProtocol):
     def __init__(self, address: Address) -> None:
-        self.address = address
+        self.address, self.peer = address, Peer()
         self.rested_since = 0.0
         self.is_checked = False
         self._transport: asyncio.Transport | None = None
@@ -61,6 +62,10 @@ class _Connection(asyncio.BufferedProtocol):
         self._asked, self._descriptor = None, -1
         if self._transport is not None:
             self._transport.abort()
+
+    def discard_unsent(self) -> None:
+        if self._transport is not None and self._descriptor >= 0:
+            discard_unsent(self._transport.get_extra_info("socket"))
 
     def ask(self, data: bytes, reader: Reads[Read], done: Callable[[Any], None]) -> None:
         """Sends a request. ``done`` gets the answer, an OSError or NotHttp."""
@@ -127,6 +132,9 @@ class _Request:
         self.look_at = min(bundle.until, clock.monotonic() + SILENCE_SECONDS)
         self.silence_watch: SilenceWatch | None = None
         """Watches the node of a wait that has been sent."""
+        self.peer: Peer | None = None
+        """The other end of its dial or its connection."""
+        self.sent_at = self.overdue_at = math.inf
         self.excuses = 3
         """How often a stall may delay it. On a loop that always lags, it must end, too."""
 
@@ -315,7 +323,8 @@ class Connections:
             bundle = lane.take(first)
             self._is_alone = len(bundle.sends) == 1 and not self._requests
             request = self._requests[bundle] = _Request(bundle, self._pool)
-            connection = None if lane.kind is Kind.HANDSHAKE else self._pool.take(bundle.address)
+            is_pooled = lane.kind is not Kind.HANDSHAKE
+            connection = self._pool.take(first, self._cluster.overdue) if is_pooled else None
             if connection is None:
                 request.task = self._start(self._dial(request))
             else:
@@ -327,15 +336,22 @@ class Connections:
         return self._context.copy().run(self._loop.create_task, work)
 
     def _ask(self, request: _Request, connection: _Connection) -> None:
+        overdue = self._cluster.overdue
+
         def done(answer: Response | Exception) -> None:
-            is_error = isinstance(answer, Exception)
-            self._land(request, NoAnswer(True, explain(answer)) if is_error else answer)  # type: ignore[arg-type]
+            if isinstance(answer, Exception):
+                self._land(request, NoAnswer(True, explain(answer)))
+            else:
+                overdue.answered(request.bundle.sends[0], connection.peer, request.sent_at, answer)
+                self._land(request, answer)
 
         def hang_up() -> None:
             with contextlib.suppress(RuntimeError):
                 self._loop.call_soon_threadsafe(done, ConnectionAbortedError("the wait has ended"))
 
-        request.connection = connection
+        request.connection, request.peer = connection, connection.peer
+        request.sent_at = clock.monotonic()
+        self._look_again(request, request.sent_at + overdue.after)
         if request.bundle.lane.kind in WAITS:
             request.bundle.sends[0].on_end(hang_up)
             request.silence_watch = SilenceWatch(
@@ -356,6 +372,8 @@ class Connections:
         if request.task is not None:
             request.task.cancel()
         if request.connection is not None:
+            if isinstance(event, NoAnswer) and bundle.has_only_acquires():
+                request.connection.discard_unsent()
             request.pool.give(request.connection, keeps=isinstance(event, Response) and event.keeps)
         if is_left:
             bundle.lane.flying.discard(bundle)
@@ -375,11 +393,33 @@ class Connections:
         delay = max(SWEEP, at - clock.monotonic())
         self._timer = self._loop.call_later(delay, self._sweep, context=self._context)
 
+    def _look_again(self, request: _Request, at: float) -> None:
+        request.overdue_at = at
+        if at < self._sweep_at:
+            self._watch(at)
+
+    def _look(self, request: _Request, is_stalled: bool) -> float | NoAnswer:
+        """Applies the rules for a slow dial or an overdue response."""
+        overdue, first = self._cluster.overdue, request.bundle.sends[0]
+        if request.peer is None:
+            return math.inf
+        if request.connection is not None:
+            return overdue.look(first, request.peer, request.sent_at)
+        # A dial needs several turns of this loop, so after a stall its node is not to blame.
+        if is_stalled and request.until > clock.monotonic():
+            return overdue.dial_after
+        return overdue.look_at_dial(first, request.peer)
+
     def _sweep(self) -> None:
         """Ends what is overdue."""
         now = clock.monotonic()
         late, self._timer, self._sweep_at = now - self._sweep_at, None, math.inf
         for request in list(self._requests.values()):
+            if request.overdue_at <= now or (request.silence_watch and request.look_at <= now):
+                if isinstance(verdict := self._look(request, late > STALL), NoAnswer):
+                    self._land(request, verdict)
+                    continue
+                request.overdue_at = now + verdict
             if request.until <= now and late > STALL and request.excuses:
                 request.excuses -= 1
                 request.delay(late + self._cluster.dial_timeout)
@@ -395,7 +435,7 @@ class Connections:
                 request.look_at = min(request.until, now + SILENCE_SECONDS)
                 if request.connection is not None and request.bundle.lane.kind is not Kind.PROBE:
                     request.task = self._start(self._check_silent(request))
-        times = [request.look_at for request in self._requests.values()]
+        times = [min(it.look_at, it.overdue_at) for it in self._requests.values()]
         for lane in self._lanes.all.values():
             overdue = [send for send in lane.queue if send.until <= now]
             for send in overdue:
@@ -420,14 +460,14 @@ class Connections:
         connection, is_open = _Connection(address), False
         obstacle: Event | None = NoAnswer(False, "the dial was cancelled")
         try:
-            await self._open(connection)
+            await self._open(connection, request)
             is_open = True
             found = await self._introduce(connection, bundle)
             if found is None and not connection.is_checked:
                 connection.close()
                 connection, is_open = _Connection(address), False
                 request.until = min(bundle.until, clock.monotonic() + self._cluster.dial_timeout)
-                await self._open(connection)
+                await self._open(connection, request)
             obstacle = found
         except (OSError, UnicodeError, NotHttp) as error:
             is_no_http = is_open and not isinstance(error, socket.timeout)
@@ -443,13 +483,17 @@ class Connections:
             request.look_at = min(bundle.until, clock.monotonic() + SILENCE_SECONDS)
             self._ask(request, connection)
 
-    async def _open(self, connection: _Connection) -> None:
+    async def _open(self, connection: _Connection, request: _Request) -> None:
         host, port, is_tls = connection.address
-        tls = self._cluster.current_tls() if is_tls else None
+        tls, overdue = self._cluster.current_tls() if is_tls else None, self._cluster.overdue
+        request.peer = connection.peer
+        self._look_again(request, clock.monotonic() + overdue.dial_after)
         if is_literal(host):
+            overdue.dialling(connection.peer, connection.address, (host, port))
             await self._loop.create_connection(lambda: connection, host, port, ssl=tls)
             return
-        raw = await self._connect(await self._look_up(host, port))
+        found = overdue.ordered(request.bundle.sends[0], await self._look_up(host, port))
+        raw = await self._connect(found, connection)
         await self._loop.create_connection(
             lambda: connection, sock=raw, ssl=tls, server_hostname=host if is_tls else None
         )
@@ -480,9 +524,10 @@ class Connections:
         answers.pop(name, None)
         return found
 
-    async def _connect(self, found: list[Any]) -> socket.socket:
+    async def _connect(self, found: list[Any], connection: _Connection) -> socket.socket:
         """Connects to the first result of ``getaddrinfo`` that accepts."""
         family, kind, protocol, _, target = found[0]
+        self._cluster.overdue.dialling(connection.peer, connection.address, target)
         try:
             with contextlib.ExitStack() as unconnected:
                 raw = unconnected.enter_context(socket.socket(family, kind, protocol))
@@ -492,7 +537,7 @@ class Connections:
         except OSError:
             if len(found) == 1:
                 raise
-            return await self._connect(found[1:])
+            return await self._connect(found[1:], connection)
         return raw
 
     async def _introduce(self, connection: _Connection, bundle: Bundle) -> Event | None:
@@ -501,7 +546,9 @@ class Connections:
             response = await connection.exchange(hello(bundle.address, self._cluster), Reader())
             connection.is_checked = response.keeps
             self._cluster.liveness.heard(bundle.address, response)
-            return check(response, self._cluster)
+            if (obstacle := check(response, self._cluster)) is None:
+                self._cluster.overdue.connected(connection.peer, response)
+            return obstacle
         with contextlib.suppress(ConnectionError):
             data = bundle.request(self._cluster.current_credential())
             return await connection.exchange(data, handshake.Reader())

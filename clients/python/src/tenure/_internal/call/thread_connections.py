@@ -10,18 +10,17 @@ import contextlib
 import math
 import os
 import socket
-import ssl
 import threading
+from functools import partial
 from typing import Any, Callable, TypeVar
 
 from tenure import clock
 from tenure._internal.call import handshake, unpatched
+from tenure._internal.call.blocking_socket import Connection, GivenUp, Patience, connect
 from tenure._internal.call.dial import (
     DIAL_TIMED_OUT,
     SILENCE_SECONDS,
     Pool,
-    Read,
-    Reads,
     check,
     explain,
     hello,
@@ -31,104 +30,12 @@ from tenure._internal.call.dns import Lookups, is_literal
 from tenure._internal.call.http1 import NotHttp, Reader, Response
 from tenure._internal.call.lanes import GIVEN_UP, Bundle, Lane, Lanes, wake
 from tenure._internal.call.liveness import INTERVAL, SilenceWatch
+from tenure._internal.call.overdue import SILENT, Peer
 from tenure._internal.call.route import Address
 from tenure._internal.call.steps import WAITS, Call, Event, Kind, NoAnswer, Pause, Send
 from tenure.cluster import Cluster
 
 T = TypeVar("T")
-
-TICK = 0.005
-"""By how many seconds a socket may wait too long."""
-
-
-class _Connection:
-    """A socket. TLS is done in memory, because a context that was made before monkey-patching
-    makes sockets that block all greenlets."""
-
-    def __init__(self, address: Address, raw: socket.socket) -> None:
-        self.address = address
-        self.rested_since = 0.0
-        self.is_checked = False
-        self._socket = raw
-        self._tls: ssl.SSLObject | None = None
-
-    def fileno(self) -> int:
-        return self._socket.fileno()
-
-    def close(self) -> None:
-        with contextlib.suppress(OSError):
-            self._socket.close()
-
-    def hang_up(self) -> None:
-        """Wakes the thread that reads."""
-        with contextlib.suppress(OSError):
-            self._socket.shutdown(socket.SHUT_RDWR)
-
-    def secure(self, context: ssl.SSLContext, until: float) -> None:
-        self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._in, self._out, server_hostname=self.address.host)
-        self._limit(until)
-        self._until_done(self._tls.do_handshake)
-
-    def exchange(
-        self,
-        data: bytes,
-        reader: Reads[Read],
-        until: float,
-        silence: float = math.inf,
-        next_look: Callable[[], float | None] = lambda: None,
-    ) -> Read:
-        """Raises OSError or NotHttp. After that, the connection must not be used. After so many
-        seconds of ``silence``, ``next_look`` says for how much longer to wait."""
-        self._limit(until)
-        if self._tls is not None:
-            self._tls.write(data)
-            data = self._out.read()
-        # A gateway may answer and hang up before it has read a large body.
-        with contextlib.suppress(ConnectionError):
-            self._socket.sendall(data)
-        while True:
-            self._limit(until, silence)
-            try:
-                received = self._receive()
-            except socket.timeout:
-                if until <= clock.monotonic() or (pause := next_look()) is None:
-                    raise
-                silence = pause
-                continue
-            answer = reader.feed(received)
-            if answer is not None:
-                return answer
-
-    def _receive(self) -> bytes:
-        tls = self._tls
-        if tls is None:
-            return self._socket.recv(65536)
-        try:
-            return self._until_done(lambda: tls.read(65536))
-        except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
-            return b""
-
-    def _until_done(self, step: Callable[[], T]) -> T:
-        while True:
-            try:
-                return step()
-            except ssl.SSLWantReadError:
-                if self._out.pending:
-                    self._socket.sendall(self._out.read())
-                if received := self._socket.recv(65536):
-                    self._in.write(received)
-                else:
-                    self._in.write_eof()
-
-    def _limit(self, until: float, most: float = math.inf) -> None:
-        left = until - clock.monotonic()
-        if left <= 0:
-            raise socket.timeout("timed out")
-        # Setting it is a system call. In whole ticks, it is mostly what it was.
-        timeout = math.ceil(min(left, most) / TICK) * TICK
-        if timeout != self._socket.gettimeout():
-            self._socket.settimeout(timeout)
 
 
 class _Wakeup:
@@ -157,7 +64,7 @@ class Connections:
         self._cluster = cluster
         self._lock = unpatched.RLock()
         self._lanes = Lanes(cluster)
-        self._pool: Pool[_Connection] = Pool()
+        self._pool: Pool[Connection] = Pool()
         self._lookups = Lookups(is_native=False)
         self.flights: dict[Any, Any] = {}
         """The running calls of ``once``, by name."""
@@ -252,49 +159,78 @@ class Connections:
                 wake(ended)
 
     def _exchange(self, bundle: Bundle) -> Event:
-        address, pool = bundle.address, self._pool
+        first, pool, overdue = bundle.sends[0], self._pool, self._cluster.overdue
         credential = self._cluster.current_credential()
         if bundle.lane.kind is Kind.HANDSHAKE:
-            return self._shake_hands(address, bundle.request(credential), bundle.until)
-        connection = pool.take(address) or self._dial(address, bundle.until)
-        if not isinstance(connection, _Connection):
+            return self._shake_hands(first, bundle.request(credential), bundle.until)
+        connection = pool.take(first, overdue) or self._dial(first, bundle.until)
+        if not isinstance(connection, Connection):
             return connection
-        response, first = None, bundle.sends[0]
+        response, began = None, clock.monotonic()
         try:
             if not (data := bundle.request(credential)):
                 return GIVEN_UP
             if first.kind in WAITS:
                 first.on_end(connection.hang_up)
-                silence_watch = SilenceWatch(self._cluster.liveness, address, SILENCE_SECONDS)
-                watch = INTERVAL, silence_watch.next_look
-            else:
-                watch = SILENCE_SECONDS, lambda: self._next_look(bundle)
-            response = connection.exchange(data, Reader(), bundle.until, *watch)
+            look = self._watch(bundle, connection.peer, began)
+            patience = Patience(bundle.until, overdue.after, look)
+            response = connection.exchange(data, Reader(), patience)
+            overdue.answered(first, connection.peer, began, response)
+        except GivenUp as given_up:
+            return given_up.result
         except (OSError, NotHttp) as error:
             return NoAnswer(True, explain(error))
         finally:
-            # Without an answer, one may still arrive, and no other request may read it.
             first.hang_up = None
+            if response is None and bundle.has_only_acquires():
+                connection.discard_unsent()
+            # Without an answer, one may still arrive, and no other request may read it.
             pool.give(connection, keeps=bool(response and response.keeps and not first.is_over))
         return response
+
+    def _watch(self, bundle: Bundle, peer: Peer, began: float) -> Callable[[], float | NoAnswer]:
+        """The look at a request without a response: the rules for an overdue one, and those for
+        a long silence."""
+        first, silence_watch, due = bundle.sends[0], None, began + SILENCE_SECONDS
+        if first.kind in WAITS:
+            silence_watch = SilenceWatch(self._cluster.liveness, first.address, SILENCE_SECONDS)
+            due = began + INTERVAL
+
+        def look() -> float | NoAnswer:
+            nonlocal due
+            if clock.monotonic() >= due:
+                pause = silence_watch.next_look() if silence_watch else self._next_look(bundle)
+                if pause is None:
+                    return SILENT
+                due = clock.monotonic() + pause
+            verdict = self._cluster.overdue.look(first, peer, began)
+            if isinstance(verdict, NoAnswer):
+                return verdict
+            return min(verdict, due - clock.monotonic())
+
+        return look
 
     def _next_look(self, bundle: Bundle) -> float | None:
         """None unless a node that has been silent for long is alive."""
         lives = bundle.lane.kind is Kind.PROBE or self.drive(probe(bundle.address, self._cluster))
         return SILENCE_SECONDS if lives else None
 
-    def _dial(self, address: Address, until: float) -> _Connection | Response | NoAnswer:
+    def _dial(self, send: Send, until: float) -> Connection | Response | NoAnswer:
         """Opens a connection and checks its node. Returns the connection, or the result of the
         send."""
-        limit = min(until, clock.monotonic() + self._cluster.dial_timeout)
-        connection = self._try_open(address, limit)
+        address, peer = send.address, Peer()
+        patience = self._dial_patience(send, peer, until)
+        connection = self._try_open(send, peer, patience)
         if isinstance(connection, NoAnswer):
             return connection
         try:
-            response = connection.exchange(hello(address, self._cluster), Reader(), limit)
+            response = connection.exchange(hello(address, self._cluster), Reader(), patience)
             self._cluster.liveness.heard(address, response)
-            obstacle = check(response, self._cluster)
+            if (obstacle := check(response, self._cluster)) is None:
+                self._cluster.overdue.connected(peer, response)
             connection.is_checked = obstacle is None and response.keeps
+        except GivenUp as given_up:
+            return given_up.result
         except (OSError, NotHttp) as error:
             return NoAnswer(False, explain(error), not isinstance(error, socket.timeout))
         finally:
@@ -302,42 +238,70 @@ class Connections:
                 connection.close()
         if obstacle is not None or connection.is_checked:
             return obstacle or connection
-        return self._try_open(address, min(until, clock.monotonic() + self._cluster.dial_timeout))
+        peer = Peer()
+        return self._try_open(send, peer, self._dial_patience(send, peer, until))
 
-    def _try_open(self, address: Address, until: float) -> _Connection | NoAnswer:
+    def _dial_patience(self, send: Send, peer: Peer, until: float) -> Patience:
+        overdue, limit = self._cluster.overdue, clock.monotonic() + self._cluster.dial_timeout
+        look = partial(overdue.look_at_dial, send, peer)
+        return Patience(min(until, limit), overdue.dial_after, look)
+
+    def _try_open(self, send: Send, peer: Peer, patience: Patience) -> Connection | NoAnswer:
         try:
-            return self._open(address, until)
+            return self._open(send, peer, patience)
+        except GivenUp as given_up:
+            return given_up.result
         except socket.timeout:
             return NoAnswer(False, DIAL_TIMED_OUT)
         except (OSError, UnicodeError) as error:
             return NoAnswer(False, explain(error))
 
-    def _shake_hands(self, address: Address, data: bytes, until: float) -> bytes | NoAnswer:
+    def _shake_hands(self, send: Send, data: bytes, until: float) -> bytes | NoAnswer:
         """Sends the handshake to an RPC port. Returns the answer."""
-        until = min(until, clock.monotonic() + self._cluster.dial_timeout)
+        patience = Patience(min(until, clock.monotonic() + self._cluster.dial_timeout))
         try:
-            with contextlib.closing(self._open(address, until)) as connection:
+            with contextlib.closing(self._open(send, Peer(), patience)) as connection:
                 with contextlib.suppress(ConnectionError):
-                    return connection.exchange(data, handshake.Reader(), until)
+                    return connection.exchange(data, handshake.Reader(), patience)
                 return b""
         except OSError as error:
             return NoAnswer(False, explain(error))
 
-    def _open(self, address: Address, until: float) -> _Connection:
-        """Opens a connection. Raises OSError, or UnicodeError for a host name that is none."""
-        if is_literal(address.host) or _is_connecting_replaced():
-            raw = socket.create_connection((address.host, address.port), _left(until))
+    def _open(self, send: Send, peer: Peer, patience: Patience) -> Connection:
+        """Opens a connection. Raises OSError, GivenUp, or UnicodeError for an invalid host name."""
+        address, overdue = send.address, self._cluster.overdue
+        host_and_port = address.host, address.port
+        if _is_connecting_replaced():
+            overdue.dialling(peer, address, host_and_port)
+            raw = socket.create_connection(host_and_port, _left(patience.until))
+        elif is_literal(address.host):
+            family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
+            found = [(family, socket.SOCK_STREAM, 0, "", host_and_port)]
+            raw = self._connect(found, address, peer, patience)
         else:
-            raw = _connect(self._look_up(address, until), until)
-        connection = _Connection(address, raw)
+            found = overdue.ordered(send, self._look_up(address, patience.until))
+            raw = self._connect(found, address, peer, patience)
+        connection = Connection(address, raw, peer)
         try:
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if address.tls:
-                connection.secure(self._cluster.current_tls(), until)
+                connection.secure(self._cluster.current_tls(), patience)
         except BaseException:
             connection.close()
             raise
         return connection
+
+    def _connect(
+        self, found: list[Any], address: Address, peer: Peer, patience: Patience
+    ) -> socket.socket:
+        """Connects to the first result of ``getaddrinfo`` that accepts."""
+        self._cluster.overdue.dialling(peer, address, found[0][4])
+        try:
+            return connect(found[0], patience)
+        except OSError:
+            if len(found) == 1 or patience.until <= clock.monotonic():
+                raise
+            return self._connect(found[1:], address, peer, patience)
 
     def _look_up(self, address: Address, until: float) -> list[Any]:
         woken = _Wakeup()
@@ -358,22 +322,6 @@ def _is_connecting_replaced() -> bool:
 
 def _left(until: float) -> float:
     return max(0.001, until - clock.monotonic())
-
-
-def _connect(found: list[Any], until: float) -> socket.socket:
-    """Connects to the first result of ``getaddrinfo`` that accepts."""
-    family, kind, protocol, _, target = found[0]
-    try:
-        with contextlib.ExitStack() as unconnected:
-            raw = unconnected.enter_context(socket.socket(family, kind, protocol))
-            raw.settimeout(_left(until))
-            raw.connect(target)
-            unconnected.pop_all()
-    except OSError:
-        if len(found) == 1:
-            raise
-        return _connect(found[1:], until)
-    return raw
 
 
 def _next(lane: Lane) -> list[Send]:
