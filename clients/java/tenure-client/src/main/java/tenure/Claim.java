@@ -34,11 +34,7 @@ final class Claim {
               return attempt.start(
                   trace,
                   (same, limits) ->
-                      cluster
-                          .commands
-                          .acquire(same, limits, true)
-                          .exceptionally(this::heldByAnother)
-                          .thenCompose(this::answered));
+                      cluster.commands.acquire(same, limits, true).thenCompose(this::answered));
             });
   }
 
@@ -65,21 +61,6 @@ final class Claim {
         : new InProgressException((InProgress) leased);
   }
 
-  /**
-   * A resend has found the record in progress. An earlier send may still take it, but the action
-   * will not run, and nobody else knows an attempt that the client chose.
-   */
-  private Commands.Timed<Commands.Claimed> heldByAnother(Throwable failure) {
-    Throwable error = Futures.unwrap(failure);
-    if (options.attempt == null
-        && error instanceof OutcomeUnknownException unknown
-        && unknown.inProgress().isPresent()) {
-      attempt.holdsNothing();
-      return new Commands.Timed<>(new Commands.Claimed(unknown.inProgress().get(), name, 0), began);
-    }
-    throw new CompletionException(error);
-  }
-
   private CompletableFuture<Leased> answered(Commands.Timed<Commands.Claimed> timed) {
     AcquireOutcome outcome = timed.answer().outcome();
     if (!options.wait.isZero() && !options.isOfConsume) {
@@ -90,6 +71,8 @@ final class Claim {
     }
     if (outcome instanceof Replay) {
       cluster.tell(Event.Kind.REPLAYED, name.scope(), 0);
+    } else {
+      attempt.holdsNothing();
     }
     return completedFuture((Leased) outcome);
   }
