@@ -1,9 +1,26 @@
-//! `tenure dev` when its nodes cannot start.
+//! What `tenure dev` says when it is ready, and when its nodes cannot start.
 
+use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
+use std::process::Stdio;
 
 use tenure_jepsen::cluster::Ports;
-use tenure_jepsen::process::output;
+use tenure_jepsen::process::{Process, output, tenure};
+
+/// Only the HTTP ports serve every client.
+#[test]
+fn dev_suggests_its_http_ports() {
+    for flags in [&[][..], &["--test"]] {
+        let (ports, data) = (Ports::draw(), tempfile::tempdir().unwrap());
+        let base = format!("--base-port={}", ports.base);
+        let mut dev = tenure(&["dev", "--nodes=1", "-o", "text", &base]);
+        dev.args(flags).env("TMPDIR", data.path()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut dev = Process::start(&mut dev);
+        let said = BufReader::new(dev.0.stderr.take().unwrap());
+        let hint = said.lines().map(Result::unwrap).find(|line| line.contains("export"));
+        assert_eq!(hint.unwrap().trim(), format!("export TENURE_ENDPOINTS={}", ports.http(1)));
+    }
+}
 
 #[test]
 fn dev_names_a_busy_port() {

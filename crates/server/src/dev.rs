@@ -135,7 +135,7 @@ fn announce(format: Format, cluster: &LocalCluster, leader: u64) -> anyhow::Resu
         let scheme = if secured.is_some() { "https" } else { "http" };
         say(format_args!("console: {scheme}://{}/console/", node.http));
     }
-    let addresses = nodes.iter().map(|node| &*node.rpc);
+    let addresses = nodes.iter().map(|node| &*node.http);
     say(format_args!(
         "ready; Ctrl-C stops it. In another terminal:\n  {}\n  tenure acquire mail order-1",
         exports(secured.as_ref(), addresses),

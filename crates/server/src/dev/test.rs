@@ -98,12 +98,12 @@ fn announce(format: Format, leader: u64, nodes: &[NodeAddress]) -> anyhow::Resul
         table.add_row([id.as_str(), role, http.as_str(), rpc.as_str()]);
     }
     output::line(table)?;
-    let list = |of: fn(&NodeAddress) -> &str| nodes.iter().map(of).collect::<Vec<_>>().join(",");
+    let endpoints = Vec::from_iter(nodes.iter().map(|node| node.http.as_str()));
     say(format_args!(
         "ready; Ctrl-C stops it. In another terminal:\n  \
          export TENURE_ENDPOINTS={}\n  \
          tenure acquire mail order-1\n  tenure test clock advance 31s\n  tenure acquire mail order-1",
-        list(|node| &node.rpc),
+        endpoints.join(","),
     ));
     Ok(())
 }
