@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::path::Path;
 
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error as _};
@@ -142,10 +143,36 @@ pub(crate) fn parse_toml<T: DeserializeOwned>(file: &Path, text: &str) -> Result
         error.set_input(None);
         let reason = error.to_string().trim_end().replace('\n', " ");
         let reason = with_nearest_key(&reason).unwrap_or(reason);
-        // Text from a web page has them, and an editor shows them as spaces.
-        let is_odd = text.lines().nth(line - 1).is_some_and(|line| line.contains('\u{a0}'));
-        let hint = if is_odd { " (the line has a no-break space)" } else { "" };
-        format!("{} is not a valid configuration: line {line}: {reason}{hint}", file.display())
+        let reason = with_pasted_character(text, error.span(), &reason).unwrap_or(reason);
+        format!("{} is not a valid configuration: line {line}: {reason}", file.display())
+    })
+}
+
+/// What a web page or a word processor puts in place of spaces and quotes, and the remedy.
+const PASTED: [(&[char], &str, &str); 4] = [
+    (&['\u{a0}', '\u{2007}', '\u{202f}'], "a no-break space", "replace it with a space"),
+    (
+        &['\u{2002}', '\u{2003}', '\u{2009}', '\u{3000}'],
+        "a typographic space",
+        "replace it with a space",
+    ),
+    (&['\u{200b}', '\u{2060}', '\u{feff}'], "an invisible character", "delete it"),
+    (
+        &['\u{2018}', '\u{2019}', '\u{201c}', '\u{201d}'],
+        "a curly quote",
+        "replace it with a straight quote",
+    ),
+];
+
+/// Names such a character in the line of an error. The parser's reason follows, because the character may
+/// be innocent, as in a comment.
+fn with_pasted_character(text: &str, span: Option<Range<usize>>, reason: &str) -> Option<String> {
+    let line = text.lines().nth(line_at(text, span?.start) - 1)?;
+    (1..).zip(line.chars()).find_map(|(column, found): (usize, char)| {
+        let (_, name, remedy) =
+            PASTED.iter().find(|(characters, ..)| characters.contains(&found))?;
+        let code = u32::from(found);
+        Some(format!("column {column} has {name} (U+{code:04X}): {remedy} ({reason})"))
     })
 }
 
@@ -207,6 +234,21 @@ mod tests {
         std::fs::write(&file, "\u{feff}a = 1\rb =\u{a0}2\r").unwrap();
         let error = read_toml::<serde::de::IgnoredAny>(file.path()).unwrap_err();
         assert!(error.contains("line 2") && error.contains("no-break space"), "{error}");
+    }
+
+    #[test]
+    fn a_pasted_character_is_named_first_and_only_if_the_file_is_invalid() {
+        let parse = |text| parse_toml::<serde::de::IgnoredAny>(Path::new("a.toml"), text);
+        for (text, expected) in [
+            ("a = 1\nb =\u{a0}2", "line 2: column 4 has a no-break space (U+00A0): replace it"),
+            ("a =\u{202f}'b'", "line 1: column 4 has a no-break space (U+202F)"),
+            ("a = [\n\u{200b}1]", "line 2: column 1 has an invisible character (U+200B)"),
+            ("a = \u{201c}b\u{201d}", "line 1: column 5 has a curly quote (U+201C)"),
+        ] {
+            let error = parse(text).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+        assert!(parse("a = 'b\u{a0}c' # it\u{2019}s fine").is_ok());
     }
 
     #[test]
