@@ -140,5 +140,5 @@ fn a_stored_history_can_be_checked_again() {
     assert_eq!(checkers, ["replay", "search"]);
     let torn = check("{\"type\":\"ok\"}\n");
     assert_eq!(torn.status.code(), Some(UNKNOWN));
-    assert!(String::from_utf8_lossy(&torn.stderr).contains("line 1 is none of a history"));
+    assert!(String::from_utf8_lossy(&torn.stderr).contains("line 1 is not an event of a history"));
 }

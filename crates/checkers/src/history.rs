@@ -349,7 +349,7 @@ pub fn read(from: impl BufRead) -> io::Result<Vec<Event>> {
     let mut events = Vec::new();
     for (number, line) in from.lines().enumerate() {
         let wrong = || {
-            let what = format!("line {} is none of a history", number + 1);
+            let what = format!("line {} is not an event of a history", number + 1);
             io::Error::new(io::ErrorKind::InvalidData, what)
         };
         let line: Value = serde_json::from_str(&line?).map_err(|_| wrong())?;
@@ -487,7 +487,7 @@ mod tests {
     #[test]
     fn an_invalid_line_is_reported_by_its_number() {
         let error = read(&b"{\"type\":\"ok\",\"process\":1,\"t\":3}\n"[..]).unwrap_err();
-        assert_eq!(error.to_string(), "line 1 is none of a history");
+        assert_eq!(error.to_string(), "line 1 is not an event of a history");
     }
 
     #[test]
