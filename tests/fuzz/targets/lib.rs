@@ -17,6 +17,7 @@
 
 mod bodies;
 mod commands;
+mod databases;
 mod disk;
 mod frames;
 mod logins;
@@ -25,7 +26,7 @@ mod logins;
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, with their names.
-pub const TARGETS: [(&str, Target); 11] = [
+pub const TARGETS: [(&str, Target); 12] = [
     ("client_frame", frames::client),
     ("peer_frame", frames::peer),
     ("frame_stream", frames::stream),
@@ -37,6 +38,7 @@ pub const TARGETS: [(&str, Target); 11] = [
     ("commands", commands::walk),
     ("credential", logins::credential),
     ("certificate", logins::certificate),
+    ("statements", databases::statements),
 ];
 
 /// Runs a target with these bytes.

@@ -52,6 +52,29 @@ const BODIES: [&str; 12] = [
     "prefix=a&state=complete&page_size=5",
 ];
 
+/// A connection to PostgreSQL, MySQL, MongoDB and Redis. True marks what the server sends.
+const CONNECTIONS: [&[(bool, &[u8])]; 4] = [
+    &[
+        (false, b"\0\0\0\x08\0\x03\0\0"),
+        (false, b"Q\0\0\0#BEGIN; SELECT 'K' /**/ FROM t;\0"),
+        (false, b"P\0\0\0\x18s\0INSERT INTO \"t\"\0\0\0"),
+        (false, b"B\0\0\0\x08\0s\0K"),
+    ],
+    &[
+        (true, b"\x02\0\0\0\n\0"),
+        (false, b"\x04\0\0\x01\r\xa2\n\0"),
+        (false, b"\x0e\0\0\0\x16DELETE FROM t"),
+        (true, b"\x0c\0\0\x01\0\x01\0\0\0\0\0\0\0\0\0\0"),
+        (false, b"\x06\0\0\0\x17\x01\0\0\0K"),
+        (false, b"\x13\0\0\0\x03\0\x01SET autocommit=0"),
+    ],
+    &[(
+        false,
+        b"(\0\0\0\x01\0\0\0\0\0\0\0\xdd\x07\0\0\0\0\0\0\0\x13\0\0\0\x02insert\0\x02\0\0\0t\0\0",
+    )],
+    &[(false, b"*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\nDEL\r\n$3\r\na:K\r\n")],
+];
+
 struct Corpus {
     target: &'static str,
     number: usize,
@@ -253,6 +276,13 @@ async fn main() {
     let mut bodies = corpus("body");
     BODIES.iter().for_each(|body| bodies.add(body.as_bytes()));
     corpus("credential").add(format!("tnr_seed_{}", "0".repeat(43)).as_bytes());
+    let mut connections = corpus("statements");
+    for turns in CONNECTIONS {
+        let turn = |(is_response, bytes): &(bool, &[u8])| {
+            [&[u8::from(*is_response) << 7 | u8::try_from(bytes.len()).unwrap()], *bytes].concat()
+        };
+        connections.add(&turns.iter().flat_map(turn).collect::<Vec<_>>());
+    }
     let mut walks = corpus("commands");
     for seed in 0..4 {
         let mut bytes = [0; 600];

@@ -4,27 +4,35 @@
 //! key, breaks one step, retries as a good caller does, and counts the effects.
 //!
 //! - `rig` starts what runs: the `cluster`, the `service`, a `relay` for each `--via`, and an `api`
-//!   for each `--api`.
-//! - `request` delivers one key and counts its effects, through `http` or the user's commands.
-//! - `learn` sends the clean requests, and reads them with `steps`, `routes` and `commits`.
-//! - `plan` lists the trials, `trial` runs one, and `inject` makes its fault.
-//! - `verdict` judges the counts. `story`, `remedy` and `report` explain them.
+//!   for each `--api`. `wire` decodes the statements, and `gate` records or holds them.
+//! - `request` delivers one key through `http` or the user's commands, and `reply` reads a response.
+//! - `learn` sends the clean requests, and reads them with `steps`, `tenure_steps`, `routes`,
+//!   `commits` and `usual`.
+//! - `plan` lists the trials, `trial` runs one, and `inject` makes its fault. `late` returns to all
+//!   keys at the end.
+//! - `verdict` judges the counts. `story`, `remedy`, `gaps` and `report` explain them.
 //!
 //! A false *valid* is the worst result, so every error here means *not tested*.
 
 mod address;
+mod amount;
 mod api;
 mod args;
+mod body;
 mod cluster;
 mod commits;
 mod effects;
+mod gaps;
+mod gate;
 mod http;
 mod inject;
+mod late;
 mod learn;
 mod plan;
 mod process;
 mod relay;
 mod remedy;
+mod reply;
 mod report;
 mod request;
 mod rig;
@@ -32,29 +40,28 @@ mod routes;
 mod service;
 mod steps;
 mod story;
+mod tenure_steps;
 mod trial;
+mod usual;
 mod values;
 mod verdict;
+mod wire;
 
 use std::process::ExitCode;
-use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
-use tokio::time::sleep;
+use anyhow::{Context as _, anyhow, ensure};
 
 use crate::common::output::{self, Format, say};
 use crate::common::stop::Stop;
 pub(crate) use args::{AFTER_HELP, Args};
 use report::Report;
 use rig::Rig;
+use trial::Ending;
 use verdict::{Outcome, Verdict};
-
-/// Time for late effects before all keys are counted once more.
-const LATE: Duration = Duration::from_secs(1);
 
 /// Runs the trials. Returns the exit code.
 pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> {
-    let mut report = Report::new(format);
+    let mut report = Report::new(format, &args);
     let played = Box::pin(play_until_stopped(&args, &mut report)).await;
     // Elsewhere an error exits with 1. Here that would say that the service is wrong.
     let verdict = report.conclude(played.err()).unwrap_or_else(|error| {
@@ -80,31 +87,34 @@ async fn play(args: &Args, report: &mut Report) -> anyhow::Result<()> {
     let baseline = learn::learn(&rig).await?;
     let all = plan::trials(&baseline.shape);
     let trials = plan::select(&all, &args.only)?;
-    report.begin(&baseline, all.len(), plan::gaps(&baseline.shape))?;
+    report.begin(&baseline, &all)?;
+    let played = play_trials(&rig, &baseline, trials, report).await;
+    report.add_gaps(gaps::of(&rig, &baseline));
+    played
+}
 
-    let mut passed = Vec::new();
+async fn play_trials(
+    rig: &Rig<'_>,
+    baseline: &learn::Baseline,
+    trials: Vec<&plan::Trial>,
+    report: &mut Report,
+) -> anyhow::Result<()> {
+    let mut open = Vec::new();
     for trial in trials {
-        let played = trial::play(&rig, &baseline, trial).await;
-        let played = played.with_context(|| format!("before the trial \"{trial}\""))?;
-        report.add(trial, &played)?;
-        if played.outcome.verdict() == Verdict::Valid {
-            passed.push((trial, played));
-        } else if !args.all {
-            return Ok(());
-        }
-    }
-
-    // A delayed task or a redelivery can repeat an effect after its trial has ended.
-    sleep(LATE).await;
-    for (trial, mut played) in passed {
-        let effects = rig.effects(&played.values, &baseline.routes).await?;
-        if let Some(outcome) = verdict::judge_late(&baseline.expected, &effects) {
-            if matches!(outcome, Outcome::Invalid(_)) {
-                played.story.push("the effect was repeated after the trial had ended".to_owned());
+        let ending = Box::pin(trial::play(rig, baseline, trial)).await;
+        match ending.with_context(|| format!("before the trial \"{trial}\""))? {
+            Ending::NotCovered(gap) => report.leave_out(trial, gap)?,
+            Ending::Played(played) => {
+                report.add(trial, &played)?;
+                if played.outcome.verdict() == Verdict::Valid || played.outcome == Outcome::Locked {
+                    open.push((trial, *played));
+                } else if !rig.args.all {
+                    return Ok(());
+                }
             }
-            played.outcome = outcome;
-            report.add(trial, &played)?;
         }
     }
+    Box::pin(late::revisit(rig, baseline, open, report)).await?;
+    ensure!(report.has_trials(), "no selected trial could run: {}", report.gaps().join("; "));
     Ok(())
 }

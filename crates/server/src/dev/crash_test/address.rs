@@ -28,11 +28,11 @@ pub(super) struct Located {
 }
 
 impl Located {
-    /// Reads `scheme://user@host:port/…`, `user@tcp(host:port)/…` or `host:port`. Errors begin with
-    /// `source`, and do not repeat the text, which may have a password.
+    /// Reads `scheme://user@host:port/…`, `user@tcp(host:port)/…`, `host:port` or a port. Errors
+    /// begin with `source`, and do not repeat the text, which may have a password.
     pub(super) fn new(source: &str, text: &str, allow_remote: bool) -> anyhow::Result<Self> {
         let located = Self::find(text).with_context(|| {
-            format!("{source} must be a URL with one host and its port, or host:port")
+            format!("{source} must be a URL with one host and its port, host:port, or a port")
         })?;
         ensure!(
             allow_remote || located.is_loopback(),
@@ -50,6 +50,11 @@ impl Located {
     }
 
     fn find(text: &str) -> Option<Self> {
+        if is_port(text) {
+            let port = text.parse().ok().filter(|port| *port > 0)?;
+            let (place, host) = (0..text.len(), "localhost".to_owned());
+            return Some(Self { text: text.to_owned(), place, host, port });
+        }
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         let authority = rest.split(['/', '?', '#', ';']).next()?;
         let mut end = text.len() - rest.len() + authority.len();
@@ -98,10 +103,17 @@ impl Located {
 
     /// The text with another address.
     pub(super) fn with_address(&self, address: SocketAddr) -> String {
+        if is_port(&self.text) {
+            return address.port().to_string();
+        }
         let mut text = self.text.clone();
         text.replace_range(self.place.clone(), &address.to_string());
         text
     }
+}
+
+fn is_port(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn ip(host: &str) -> Option<IpAddr> {
@@ -119,6 +131,7 @@ mod tests {
     fn only_the_address_of_a_connection_string_is_replaced() {
         for (text, address, relayed) in [
             ("localhost:6379", "localhost:6379", "127.0.0.1:9"),
+            ("3306", "localhost:3306", "9"),
             (
                 "postgres://u:p@ss@[::1]:54/d?a=b@c",
                 "[::1]:54",
@@ -141,7 +154,16 @@ mod tests {
 
     #[test]
     fn a_text_without_one_address_is_refused_and_not_repeated() {
-        for text in ["", "secret", "postgres:///secret", "a:1,secret:2", "x://secret", "secret:0"] {
+        for text in [
+            "",
+            "secret",
+            "postgres:///secret",
+            "a:1,secret:2",
+            "x://secret",
+            "secret:0",
+            "0",
+            "65536",
+        ] {
             let error = Located::new("VAR", text, true).unwrap_err().to_string();
             assert!(error.starts_with("VAR must be") && !error.contains("secret"), "{error}");
         }

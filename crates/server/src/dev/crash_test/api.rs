@@ -2,29 +2,32 @@
 
 mod provider;
 
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::http::{BODY_BYTES, IDEMPOTENCY_KEY};
+use super::gate::Gate;
+use super::http::BODY_BYTES;
 use super::plan::ApiFault;
 use super::routes::{Route, Write};
 use super::values::Values;
 pub(super) use provider::Handled;
-use provider::{Provider, error};
+use provider::{Provider, error, idempotency_key};
 
 #[derive(Debug)]
 pub(super) struct Api {
@@ -34,6 +37,8 @@ pub(super) struct Api {
 
 #[derive(Debug)]
 struct Shared {
+    variable: String,
+    gate: Gate,
     provider: Provider,
     state: Mutex<State>,
 }
@@ -52,6 +57,8 @@ pub(super) struct Call {
     key: Option<Uuid>,
     pub(super) at: Instant,
     pub(super) write: Write,
+    /// For a PUT, a hash of its URL and its body.
+    put: Option<u64>,
     /// None if the fault was a 500.
     pub(super) handled: Option<Handled>,
     pub(super) fault: Option<ApiFault>,
@@ -68,9 +75,10 @@ pub(super) struct Trap {
 
 impl Api {
     /// Listens on loopback until the runtime ends.
-    pub(super) async fn open(mock: String) -> io::Result<Self> {
+    pub(super) async fn open(variable: String, mock: String, gate: Gate) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let shared = Arc::new(Shared { provider: Provider::new(mock), state: Mutex::default() });
+        let (provider, state) = (Provider::new(mock), Mutex::default());
+        let shared = Arc::new(Shared { variable, gate, provider, state });
         let api = Self { address: listener.local_addr()?, shared: Arc::clone(&shared) };
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
@@ -96,10 +104,20 @@ impl Api {
         state.calls.iter().filter(|call| call.key == Some(values.key)).cloned().collect()
     }
 
-    /// The calls that have had an effect.
+    /// The calls that the mock has accepted.
     pub(super) fn writes(&self, values: &Values) -> Vec<Write> {
-        let calls = self.calls(values).into_iter();
-        calls.filter(|call| call.handled == Some(Handled::Written)).map(|call| call.write).collect()
+        self.written(values).map(|call| call.write).collect()
+    }
+
+    /// The writes without each PUT that repeats an earlier one, which changes nothing.
+    pub(super) fn effects(&self, values: &Values) -> Vec<Write> {
+        let mut puts = BTreeSet::new();
+        let is_new = |call: &Call| call.put.is_none_or(|put| puts.insert(put));
+        self.written(values).filter(is_new).map(|call| call.write).collect()
+    }
+
+    fn written(&self, values: &Values) -> impl Iterator<Item = Call> {
+        self.calls(values).into_iter().filter(|call| call.handled == Some(Handled::Written))
     }
 }
 
@@ -116,8 +134,14 @@ impl Shared {
         if request.method().is_safe() {
             return Ok(self.provider.forward(request).await.map(Full::new));
         }
+        let (method, path) = (request.method().to_string(), request.uri().path().to_owned());
+        let write = Write { method, path };
+        if self.state.lock().owner(&request).1 {
+            ensure!(self.gate.admits_call(&self.variable, write.clone()).await, "the call is lost");
+        }
         // A provider finishes a write although its caller has died.
-        let (response, fault) = tokio::spawn(async move { self.write(request).await }).await?;
+        let (response, fault) =
+            tokio::spawn(async move { self.write(request, write).await }).await?;
         match fault {
             None | Some(ApiFault::Error) => Ok(response.map(Full::new)),
             Some(ApiFault::LoseResponse) => bail!("the response is lost"),
@@ -125,17 +149,24 @@ impl Shared {
         }
     }
 
-    async fn write(&self, request: Request<Bytes>) -> (Response<Bytes>, Option<ApiFault>) {
-        let (method, path) = (request.method().to_string(), request.uri().path().to_owned());
-        let write = Write { method, path };
+    async fn write(
+        &self,
+        request: Request<Bytes>,
+        write: Write,
+    ) -> (Response<Bytes>, Option<ApiFault>) {
         let (key, fault) = self.state.lock().admit(&request, &write);
+        let put = (request.method() == Method::PUT).then(|| {
+            let mut hasher = DefaultHasher::new();
+            (request.uri(), request.body()).hash(&mut hasher);
+            hasher.finish()
+        });
         let (response, handled) = if fault == Some(ApiFault::Error) {
             (error(StatusCode::INTERNAL_SERVER_ERROR, "api_error", "an injected fault"), None)
         } else {
             let (response, handled) = self.provider.write(request).await;
             (response, Some(handled))
         };
-        self.state.lock().calls.push(Call { key, at: Instant::now(), write, handled, fault });
+        self.state.lock().calls.push(Call { key, at: Instant::now(), write, put, handled, fault });
         (response, fault)
     }
 }
@@ -147,14 +178,20 @@ impl State {
         request: &Request<Bytes>,
         write: &Write,
     ) -> (Option<Uuid>, Option<ApiFault>) {
+        let (key, is_current) = self.owner(request);
+        let trap = self.trap.as_mut().filter(|_| is_current);
+        (key, trap.and_then(|trap| trap.meet(write)))
+    }
+
+    /// The key to which a call belongs, and whether that is the current key.
+    fn owner(&self, request: &Request<Bytes>) -> (Option<Uuid>, bool) {
         let uri = request.uri().to_string();
-        let header = request.headers().get(IDEMPOTENCY_KEY).map(|key| key.as_bytes());
+        let header = idempotency_key(request).map(|key| key.as_bytes());
         let parts = [uri.as_bytes(), header.unwrap_or_default(), request.body()];
         let named = self.keys.iter().rfind(|key| parts.iter().any(|part| key.occur_in(part)));
         let current = self.keys.last().map(|values| values.key);
         let key = named.map(|values| values.key).or(current);
-        let trap = self.trap.as_mut().filter(|_| key == current);
-        (key, trap.and_then(|trap| trap.meet(write)))
+        (key, key == current)
     }
 }
 

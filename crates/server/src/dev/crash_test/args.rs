@@ -7,6 +7,7 @@ use clap::ArgGroup;
 use hyper::Method;
 use hyper::header::HeaderName;
 
+use super::body::BodyFlags;
 use crate::common::durations::Millis;
 
 /// The end of the help.
@@ -16,13 +17,23 @@ pub(crate) const AFTER_HELP: &str = r#"Placeholders:
   {attempt}  fresh for each retry
   {port}     the value of PORT
   {before}   the output of --before
+  {before.1} its first line, and so on up to 9
 
 Exit codes: 0 valid, 1 invalid, 2 not tested
 
-Example:
+Examples:
   tenure crash-test --url 'http://127.0.0.1:{port}/orders' --data '{"order": "{key}"}' \
     --count "psql -Atc \"select count(*) from orders where id = '{key}'\"" \
-    --via DATABASE_URL --api STRIPE_URL -- ./serve"#;
+    --via DATABASE_URL --api STRIPE_URL -- ./serve
+
+  # A service without Tenure, whose protection is a unique key
+  tenure crash-test --own-lock 0 --url 'http://127.0.0.1:{port}/orders' -d 'order={key}' \
+    --count "psql -Atc \"select count(*) from orders where id = '{key}'\"" \
+    --via DATABASE_URL -- ./serve"#;
+
+/// A longer time is probably the retention of a finished request's key.
+const OWN_LOCK_MAX: Millis = Millis(60 * 60 * 1000);
+const DAY: Millis = Millis(24 * 60 * 60 * 1000);
 
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("delivery").required(true).args(["url", "send"])))]
@@ -33,22 +44,27 @@ pub(crate) struct Args {
     /// Method of the request [default: POST]
     #[arg(short = 'X', long, conflicts_with = "send")]
     pub(super) method: Option<Method>,
-    /// Header of the request, as 'Name: value'; may be repeated
+    /// Header of the request, as 'Name: value'; may be repeated. 'Idempotency-Key:' removes that header
     #[arg(short = 'H', long, value_parser = header, conflicts_with = "send")]
     pub(super) header: Vec<(HeaderName, String)>,
-    /// Body of the request, or @FILE. Sent as JSON if it begins with { or [, and otherwise as a form
-    #[arg(short, long, conflicts_with = "send")]
-    pub(super) data: Option<String>,
+    #[command(flatten)]
+    pub(super) body: BodyFlags,
+    /// User and password for basic authentication
+    #[arg(short, long, value_name = "USER:PASSWORD", value_parser = user, conflicts_with = "send")]
+    pub(super) user: Option<String>,
+    /// Cookie of the request; may be repeated
+    #[arg(short = 'b', long, value_name = "NAME=VALUE", value_parser = cookie, conflicts_with = "send")]
+    pub(super) cookie: Vec<String>,
     /// For a worker, instead of --url: shell command that enqueues the message {key}
     #[arg(long, value_name = "CMD", requires = "pending")]
     pub(super) send: Option<String>,
     /// Shell command that prints the number of messages that are queued or unacknowledged
     #[arg(long, value_name = "CMD")]
     pub(super) pending: Option<String>,
-    /// Shell command that prints the number of effects of {key} or {number}; may be repeated
+    /// Shell command that prints the number of effects of {key} or {number}, or their sum; may be repeated
     #[arg(long, value_name = "CMD", required = true)]
     pub(super) count: Vec<String>,
-    /// Relay and break the connections to the database whose URL or host:port is in this
+    /// Relay and break the connections to the database whose URL, host:port or port is in this
     /// environment variable; may be repeated
     #[arg(long, value_name = "VAR")]
     pub(super) via: Vec<String>,
@@ -56,6 +72,14 @@ pub(crate) struct Args {
     /// environment variable; may be repeated
     #[arg(long, value_name = "VAR")]
     pub(super) api: Vec<String>,
+    /// For a service without Tenure: the time after which the lock of an unfinished request expires,
+    /// or 0 for a unique key. Starts no cluster
+    #[arg(long, value_name = "DURATION", value_parser = own_lock, requires_all = ["url", "via"], conflicts_with = "send")]
+    pub(super) own_lock: Option<Millis>,
+    /// Maximum time that background work needs to recover from a crash. Adds the trials that break
+    /// background work, and waits this long for a missing effect and before the last count
+    #[arg(long, value_name = "DURATION", value_parser = recovery)]
+    pub(super) recovery: Option<Millis>,
     /// Shell command to run before each new key, for example to log in; its output is {before}
     #[arg(long, value_name = "CMD")]
     pub(super) before: Option<String>,
@@ -85,8 +109,36 @@ fn header(text: &str) -> Result<(HeaderName, String), &'static str> {
     Ok((name.parse().map_err(|_| FORM)?, value.trim().to_owned()))
 }
 
+/// curl would ask for a missing password.
+fn user(text: &str) -> Result<String, &'static str> {
+    let is_whole = text.contains(':') || text.contains("{before");
+    is_whole.then(|| text.to_owned()).ok_or("use the form USER:PASSWORD")
+}
+
+/// curl would take a text without `=` for the name of a file.
+fn cookie(text: &str) -> Result<String, &'static str> {
+    let is_pair = text.contains('=') || text.contains("{before");
+    is_pair.then(|| text.to_owned()).ok_or("use the form NAME=VALUE; a cookie file is not read")
+}
+
+fn duration_or_zero(text: &str) -> Result<Millis, String> {
+    if text == "0" { Ok(Millis(0)) } else { text.parse() }
+}
+
+fn own_lock(text: &str) -> Result<Millis, String> {
+    const WHY: &str = "must be at most 1h. Give the time after which the lock of an unfinished \
+                       request expires, and not how long a key is kept. If no lock expires, give 0";
+    Some(duration_or_zero(text)?).filter(|it| *it <= OWN_LOCK_MAX).ok_or_else(|| WHY.to_owned())
+}
+
+fn recovery(text: &str) -> Result<Millis, String> {
+    Some(duration_or_zero(text)?)
+        .filter(|it| *it <= DAY)
+        .ok_or_else(|| "must be at most 24h".to_owned())
+}
+
 fn patience(text: &str) -> Result<Millis, String> {
     let patience: Millis = text.parse()?;
-    let is_sensible = (1000..=24 * 60 * 60 * 1000).contains(&patience.0);
+    let is_sensible = (Millis(1000)..=DAY).contains(&patience);
     is_sensible.then_some(patience).ok_or_else(|| "must be between 1s and 24h".to_owned())
 }

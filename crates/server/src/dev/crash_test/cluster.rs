@@ -9,10 +9,10 @@ use tenure_client::{Client, Complete, Name, Records, Token, ViewState};
 use tenure_state_machine::policy::NEVER_MS;
 use tenure_testing::{Exchange, Fault, TestCluster};
 
-#[derive(Debug)]
+/// The default has no nodes, for a service without Tenure. It sees no request, and holds no lease.
+#[derive(Debug, Default)]
 pub(super) struct Cluster {
-    nodes: TestCluster,
-    client: Client,
+    running: Option<(TestCluster, Client)>,
     exchanges: RefCell<Vec<Exchange>>,
 }
 
@@ -29,42 +29,52 @@ impl Cluster {
     pub(super) async fn start() -> anyhow::Result<Self> {
         let nodes = TestCluster::builder().record_exchanges().try_start().await;
         let nodes = nodes.context("the test cluster did not start")?;
-        Ok(Self { client: nodes.client(), nodes, exchanges: RefCell::default() })
+        let client = nodes.client();
+        Ok(Self { running: Some((nodes, client)), exchanges: RefCell::default() })
+    }
+
+    fn nodes(&self) -> Option<&TestCluster> {
+        self.running.as_ref().map(|(nodes, _)| nodes)
     }
 
     /// The HTTP address, which also serves the native protocol.
     pub(super) fn address(&self) -> Option<String> {
-        self.nodes.nodes().first().map(|node| node.http.clone())
+        self.nodes()?.nodes().first().map(|node| node.http.clone())
     }
 
     pub(super) fn inject(&self, fault: Fault) {
-        self.nodes.fault(fault);
+        if let Some(nodes) = self.nodes() {
+            nodes.fault(fault);
+        }
     }
 
     pub(super) fn heal(&self) {
-        self.nodes.clear_faults();
+        if let Some(nodes) = self.nodes() {
+            nodes.clear_faults();
+        }
     }
 
     /// The requests that have ended since [`Cluster::forget_exchanges`], in the order of arrival.
     pub(super) fn exchanges(&self) -> Vec<Exchange> {
         let mut exchanges = self.exchanges.borrow_mut();
-        exchanges.extend(self.nodes.take_exchanges());
+        exchanges.extend(self.nodes().into_iter().flat_map(TestCluster::take_exchanges));
         exchanges.sort_by_key(|exchange| exchange.from);
         exchanges.clone()
     }
 
     pub(super) fn forget_exchanges(&self) {
-        drop(self.nodes.take_exchanges());
+        drop(self.nodes().map(TestCluster::take_exchanges));
         self.exchanges.take();
     }
 
     /// Moves the clock until all leases have expired, and no further, because results expire too.
     /// Returns how far, or none if no lease was running.
     pub(super) async fn end_leases(&self) -> anyhow::Result<Option<Duration>> {
+        let Some(nodes) = self.nodes() else { return Ok(None) };
         let longest = self.held().await?.iter().map(|held| held.left).max();
         let Some(left) = longest.filter(|left| !left.is_zero()) else { return Ok(None) };
         let skipped = Duration::from_secs(left.as_secs() + 1);
-        self.nodes.advance(skipped).await;
+        nodes.advance(skipped).await;
         Ok(Some(skipped))
     }
 
@@ -77,20 +87,22 @@ impl Cluster {
 
     /// Completes those records, as an operator would, so that their messages leave the queue.
     pub(super) async fn act_as_operator(&self) -> anyhow::Result<()> {
+        let Some((_, client)) = &self.running else { return Ok(()) };
         for Held { name, token, .. } in self.awaiting_operator().await? {
             let done = Complete { name, token, ttl_ms: None, payload: None, not_after_ms: None };
-            self.client.complete(done).await.context("cannot complete a record")?;
+            client.complete(done).await.context("cannot complete a record")?;
         }
         Ok(())
     }
 
     async fn held(&self) -> anyhow::Result<Vec<Held>> {
+        let Some((_, client)) = &self.running else { return Ok(Vec::new()) };
         let (mut held, mut after) = (Vec::new(), None);
         loop {
             let state = Some(Phase::InProgress);
             let page = Records { state, older_than_ms: 0, page_size: PAGE_MAX, after };
             let (records, next, at) =
-                self.client.records(page).await.context("cannot list the leases")?;
+                client.records(page).await.context("cannot list the leases")?;
             for (name, view) in records {
                 if let ViewState::InProgress { lease_until_ms, ttl_until_ms, .. } = view.state {
                     let left = Duration::from_millis(lease_until_ms.saturating_sub(at.now_ms));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::amount::Amount;
 use super::routes::Route;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,11 +24,11 @@ impl fmt::Display for Source {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Effects(pub(super) BTreeMap<Source, u64>);
+pub(super) struct Effects(pub(super) BTreeMap<Source, Amount>);
 
 impl Effects {
-    pub(super) fn of(&self, source: &Source) -> u64 {
-        self.0.get(source).copied().unwrap_or(0)
+    pub(super) fn of(&self, source: &Source) -> Amount {
+        self.0.get(source).copied().unwrap_or_default()
     }
 
     /// Whether nothing of `expected` is missing.

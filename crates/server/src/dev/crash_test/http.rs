@@ -1,28 +1,30 @@
-//! The request of `--url`, and what its responses mean to a good caller.
+//! The request of `--url`.
 
-use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, HeaderValue};
+use hyper::header::{
+    ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue,
+};
 use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
-use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::address::Located;
 use super::args::Args;
+use super::body::{Body, FORM, JSON};
+use super::reply::Reply;
 use super::values::Values;
 
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Maximum body of a request or a response, in bytes.
 pub(super) const BODY_BYTES: usize = 64 * 1024 * 1024;
-/// The 4xx statuses after which a caller retries.
-const RETRIED: [u16; 4] = [408, 409, 425, 429];
 
 /// The request, with placeholders.
 #[derive(Debug)]
@@ -30,24 +32,29 @@ pub(super) struct Template {
     url: String,
     method: Method,
     headers: Vec<(HeaderName, String)>,
-    body: String,
+    user: Option<String>,
+    body: Body,
+    /// Whether `Idempotency-Key` is sent although the user has not asked for it.
+    pub(super) adds_key: bool,
     /// Where the service listens.
     pub(super) target: Located,
 }
 
 impl Template {
     pub(super) fn new(args: &Args, url: &str, port: u16) -> anyhow::Result<Self> {
-        let data = args.data.as_deref().unwrap_or_default();
-        let body = match data.strip_prefix('@') {
-            Some(file) => std::fs::read_to_string(file)
-                .with_context(|| format!("cannot read --data {file}"))?,
-            None => data.to_owned(),
-        };
+        let mut headers = args.header.clone();
+        let has = |wanted: HeaderName| args.header.iter().any(|(name, _)| *name == wanted);
+        headers.retain(|(name, value)| *name != IDEMPOTENCY_KEY || !value.is_empty());
+        if !args.cookie.is_empty() && !has(COOKIE) {
+            headers.push((COOKIE, args.cookie.join("; ")));
+        }
         Ok(Self {
             url: url.to_owned(),
             method: args.method.clone().unwrap_or(Method::POST),
-            headers: args.header.clone(),
-            body,
+            headers,
+            user: args.user.clone(),
+            body: args.body.read()?,
+            adds_key: !has(IDEMPOTENCY_KEY),
             target: Located::http("--url", &Values::fresh(port).url(url), args.allow_remote)?,
         })
     }
@@ -64,29 +71,63 @@ impl Template {
     }
 
     fn fill(&self, values: &Values) -> anyhow::Result<Request<Bytes>> {
+        let body = String::from_utf8_lossy(&self.body.bytes);
+        let texts =
+            self.headers.iter().map(|(_, value)| value).chain(&self.user).chain([&self.url]);
+        texts.map(String::as_str).chain([&*body]).try_for_each(|text| values.check_lines(text))?;
+
         let url = Located::http("--url", &values.url(&self.url), true)?;
         ensure!(url.address() == self.target.address(), "the host of --url must not change");
-        let body = values.text(&self.body);
+        let mut headers = self.headers(values)?;
+        headers.entry(HOST).or_insert(url.address().parse()?);
+        let body = self.body(values, &mut headers);
+        let mut request = Request::new(Bytes::from(body));
+        *request.uri_mut() = url.path().parse::<Uri>().context("--url has an invalid path")?;
+        *request.method_mut() = self.method.clone();
+        *request.headers_mut() = headers;
+        Ok(request)
+    }
+
+    fn headers(&self, values: &Values) -> anyhow::Result<HeaderMap> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
             let value = HeaderValue::try_from(values.text(value));
             let invalid = || format!("the header {name} has a line break or a control character");
             headers.append(name, value.with_context(invalid)?);
         }
-        headers.entry(IDEMPOTENCY_KEY).or_insert(values.key.to_string().parse()?);
-        headers.entry(HOST).or_insert(url.address().parse()?);
-        headers.insert(CONTENT_LENGTH, body.len().into());
-        if !body.is_empty() {
-            let is_json = body.trim_start().starts_with(['{', '[']);
-            let kind =
-                if is_json { "application/json" } else { "application/x-www-form-urlencoded" };
+        if self.adds_key {
+            headers.insert(IDEMPOTENCY_KEY, values.key.to_string().parse()?);
+        }
+        if let Some(user) = &self.user {
+            let basic = format!("Basic {}", BASE64_STANDARD.encode(values.text(user)));
+            headers.entry(AUTHORIZATION).or_insert(basic.parse()?);
+        }
+        Ok(headers)
+    }
+
+    /// Also adds the headers that describe the body.
+    fn body(&self, values: &Values, headers: &mut HeaderMap) -> Vec<u8> {
+        let fill = |text: fn(&Values, &str) -> String| -> Vec<u8> {
+            let chunks = self.body.bytes.utf8_chunks();
+            chunks
+                .flat_map(|it| [text(values, it.valid()).as_bytes(), it.invalid()].concat())
+                .collect()
+        };
+        let mut body = fill(Values::text);
+        let is_json = String::from_utf8_lossy(&body).trim_start().starts_with(['{', '[']);
+        let guessed = (!body.is_empty()).then_some(if is_json { JSON } else { FORM });
+        if let Some(kind) = self.body.content_type.or(guessed) {
             headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static(kind));
         }
-        let mut request = Request::new(Bytes::from(body));
-        *request.uri_mut() = url.path().parse::<Uri>().context("--url has an invalid path")?;
-        *request.method_mut() = self.method.clone();
-        *request.headers_mut() = headers;
-        Ok(request)
+        if self.body.content_type == Some(JSON) {
+            headers.entry(ACCEPT).or_insert(HeaderValue::from_static(JSON));
+        }
+        let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+        if kind.to_ascii_lowercase().starts_with(FORM.as_bytes()) && !is_json {
+            body = fill(Values::form);
+        }
+        headers.insert(CONTENT_LENGTH, body.len().into());
+        body
     }
 }
 
@@ -101,94 +142,4 @@ pub(super) async fn exchange(
     let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
     let body = Limited::new(body, BODY_BYTES).collect().await.map_err(anyhow::Error::from_boxed)?;
     Ok(Response::from_parts(head, body.to_bytes()))
-}
-
-/// What a caller sees of one attempt.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Reply {
-    /// The connection broke, or the time ran out.
-    None,
-    /// The caller tries again.
-    Retry(Answer),
-    /// The caller believes this.
-    Final(Answer),
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Answer {
-    pub(super) status: u16,
-    /// None if the middleware has stored only the status.
-    pub(super) body: Option<Bytes>,
-}
-
-impl Reply {
-    fn of(response: Response<Bytes>) -> Self {
-        let status = response.status().as_u16();
-        let problem: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        if problem.get("code").is_some_and(|code| code == "response_not_kept")
-            && let Some(stored) = problem.get("response_status").and_then(Value::as_u64)
-        {
-            return Self::Final(Answer { status: stored.try_into().unwrap_or(status), body: None });
-        }
-        // A stored 409, such as "already exists", stays the same however often the caller retries.
-        let is_stored = response.headers().contains_key("idempotent-replayed");
-        let answer = Answer { status, body: Some(response.into_body()) };
-        if status >= 500 || RETRIED.contains(&status) && !is_stored {
-            Self::Retry(answer)
-        } else {
-            Self::Final(answer)
-        }
-    }
-
-    pub(super) fn status(&self) -> Option<u16> {
-        match self {
-            Self::None => None,
-            Self::Retry(answer) | Self::Final(answer) => Some(answer.status),
-        }
-    }
-}
-
-impl fmt::Display for Reply {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::None => f.write_str("no response"),
-            Self::Retry(answer) | Self::Final(answer) => answer.fmt(f),
-        }
-    }
-}
-
-impl fmt::Display for Answer {
-    /// The status and the beginning of the body, on one line.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let body = String::from_utf8_lossy(self.body.as_deref().unwrap_or_default());
-        let words: Vec<&str> = body.split_whitespace().take(60).collect();
-        f.write_str(format!("{} {:.160}", self.status, words.join(" ")).trim_end())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn reply(status: u16, header: &str, body: &'static str) -> Reply {
-        let response = Response::builder().status(status).header(header, "true");
-        Reply::of(response.body(Bytes::from(body)).unwrap())
-    }
-
-    #[test]
-    fn a_caller_retries_until_a_response_is_final() {
-        for status in [408, 409, 425, 429, 500, 503] {
-            assert!(matches!(reply(status, "other", ""), Reply::Retry(_)), "{status}");
-        }
-        for status in [200, 303, 400, 401, 422] {
-            assert!(matches!(reply(status, "other", ""), Reply::Final(_)), "{status}");
-        }
-        assert!(matches!(reply(409, "Idempotent-Replayed", "exists"), Reply::Final(_)));
-    }
-
-    #[test]
-    fn a_response_that_was_not_kept_stands_for_its_status() {
-        let problem = r#"{"code": "response_not_kept", "response_status": 201}"#;
-        assert_eq!(reply(409, "other", problem), Reply::Final(Answer { status: 201, body: None }));
-    }
 }

@@ -1,5 +1,7 @@
 //! Makes the fault of a trial while its request is delivered.
 
+mod step;
+
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -9,13 +11,13 @@ use tokio::time::{Instant, sleep};
 
 use super::api::{Api, Trap};
 use super::commits::Commits;
-use super::http::Reply;
 use super::learn::Baseline;
-use super::plan::{ApiFault, CommitFault, StepFault, Trial};
+use super::plan::{ApiFault, CommitFault, TenureFault, Trial};
 use super::relay::Relay;
+use super::reply::Reply;
 use super::request::Request;
 use super::rig::{LOOK, POLL, Rig};
-use super::steps::Step;
+use super::tenure_steps::TenureStep;
 
 const CONCURRENT_DUPLICATES: usize = 4;
 /// How long a complete is held back, so that duplicates or an early response can overtake it.
@@ -34,8 +36,18 @@ const OUTAGE_FOR_CALLER: Duration = Duration::from_secs(35);
 pub(super) struct Injected {
     /// Whether the caller needs no retry.
     pub(super) is_done: bool,
-    /// Whether the request came to the step that was to be broken.
-    pub(super) is_reached: bool,
+    pub(super) reach: Reach,
+}
+
+/// Whether the request came to the step that was to be broken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    Reached,
+    Missed,
+    /// The step was reached, and is background work.
+    Background,
+    /// The step is background work, and was not broken, because `--recovery` is missing.
+    Spared,
 }
 
 #[derive(Debug)]
@@ -55,12 +67,12 @@ impl Injector<'_> {
             Trial::Tenure { step, fault, .. } => {
                 // A client resends, so these faults keep the service at this step until it is killed.
                 let armed = match fault {
-                    StepFault::KillBefore => Fault::lose_request().times(u64::MAX),
-                    StepFault::KillAfter => Fault::lose_answer().times(u64::MAX),
-                    StepFault::LoseLease => Fault::steal(),
+                    TenureFault::KillBefore => Fault::lose_request().times(u64::MAX),
+                    TenureFault::KillAfter => Fault::lose_answer().times(u64::MAX),
+                    TenureFault::LoseLease => Fault::steal(),
                 };
                 rig.cluster.inject(step.aim(armed, &request.values));
-                self.during_delivery(self.break_step(*fault)).await
+                self.during_delivery(self.break_in_tenure(*fault)).await
             }
             Trial::Api { variable, route, number, fault } => {
                 let api = rig.apis.get(variable).context("no such --api")?;
@@ -77,8 +89,10 @@ impl Injector<'_> {
                 self.during_delivery(self.break_request(self.relay(variable)?, *number)).await
             }
             Trial::Outage => self.outage().await,
+            Trial::AtStep { step, fault } => self.at_step(step, *fault).await,
+            Trial::Restart => self.restart().await,
         }?;
-        rig.service.check()?;
+        rig.check()?;
         let was_killed = !rig.service.is_running();
         if was_killed {
             // With the faults still there, because the dead service may have left a resend behind.
@@ -103,7 +117,7 @@ impl Injector<'_> {
     ) -> anyhow::Result<Injected> {
         let delivery = self.request.deliver(self.rig.patience);
         let (is_reached, is_done) = tokio::try_join!(biased; fault, delivery)?;
-        Ok(Injected { is_done, is_reached })
+        Ok(Injected { is_done, reach: if is_reached { Reach::Reached } else { Reach::Missed } })
     }
 
     /// Waits for a step. Returns none if the request has ended without it.
@@ -116,7 +130,7 @@ impl Injector<'_> {
         let ended = async {
             loop {
                 sleep(2 * POLL).await;
-                rig.service.check()?;
+                rig.check()?;
                 let is_over = !request.is_being_delivered() && request.is_queue_empty().await?;
                 if is_over || Instant::now() >= deadline {
                     sleep(baseline.stall).await;
@@ -154,23 +168,23 @@ impl Injector<'_> {
     fn cut(&self, relay: &Relay, text: &str) {
         relay.cut();
         self.request.note(text);
-        self.rig.is_cold.set(true);
+        self.rig.note_broken_connections();
     }
 
-    async fn duplicates(&self, complete: Option<&Step>) -> anyhow::Result<Injected> {
+    async fn duplicates(&self, complete: Option<&TenureStep>) -> anyhow::Result<Injected> {
         if let Some(step) = complete {
             self.rig.cluster.inject(step.aim(Fault::delay(OVERTAKE), &self.request.values));
         }
         let all = (0..CONCURRENT_DUPLICATES).map(|_| self.request.deliver(self.rig.patience));
         let is_done = try_join_all(all).await?.contains(&true);
-        Ok(Injected { is_done, is_reached: true })
+        Ok(Injected { is_done, reach: Reach::Reached })
     }
 
-    async fn break_step(&self, fault: StepFault) -> anyhow::Result<bool> {
+    async fn break_in_tenure(&self, fault: TenureFault) -> anyhow::Result<bool> {
         if !self.reach_condition(|| self.has_asked(|one| one.fault.is_some())).await? {
             return Ok(false);
         }
-        if fault == StepFault::LoseLease {
+        if fault == TenureFault::LoseLease {
             // The thief never finishes.
             self.request.end_leases().await?;
         } else {
@@ -261,6 +275,14 @@ impl Injector<'_> {
         Ok(true)
     }
 
+    async fn restart(&self) -> anyhow::Result<Injected> {
+        self.request.finish(false).await?;
+        sleep(self.baseline.settle).await;
+        self.kill();
+        self.rig.confirm_death().await?;
+        Ok(Injected { is_done: false, reach: Reach::Reached })
+    }
+
     async fn outage(&self) -> anyhow::Result<Injected> {
         let Self { rig, baseline, request } = self;
         request.finish(false).await?;
@@ -285,7 +307,7 @@ impl Injector<'_> {
         };
         let delivery = request.deliver(OUTAGE_FOR_CALLER + rig.patience);
         let (is_done, ()) = tokio::try_join!(delivery, outage)?;
-        Ok(Injected { is_done, is_reached: true })
+        Ok(Injected { is_done, reach: Reach::Reached })
     }
 
     /// Whether a delivered duplicate has been dealt with. After a success, a task in the background

@@ -1,39 +1,47 @@
 //! Requests without a fault, whose steps and effects are the standard for all trials.
 
+mod clean;
+mod dependencies;
+mod worker;
+
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
-use tenure_testing::{Exchange, Operation};
+use anyhow::{Context as _, anyhow, ensure};
+use tenure_testing::Exchange;
 use tokio::time::{Instant, sleep};
 
-use super::api::{Call, Handled};
-use super::commits::Commits;
 use super::effects::Effects;
-use super::plan::{Dependency, Shape};
-use super::relay::Relay;
+use super::plan::Shape;
+use super::process::Failure;
+use super::reply::Reply;
 use super::request::Request;
-use super::rig::{POLL, Rig};
+use super::rig::Rig;
 use super::routes::{self, Routes};
-use super::steps::{self, Seen};
+use super::steps::{self, Idle, Namer, Steps};
+use super::tenure_steps;
+use super::usual::Usual;
 use super::values::Values;
-use super::verdict::difference;
+use clean::Clean;
 
 /// Minimum time for background work after a request.
 const SETTLE: Duration = Duration::from_millis(200);
 /// Minimum time until an effect counts as missing.
 const GRACE: Duration = Duration::from_secs(3);
-/// Maximum time for the effects of a clean request.
-const EFFECTS_WITHIN: Duration = Duration::from_secs(15);
 /// How long the idle service is watched for background work.
 const IDLE: Duration = Duration::from_millis(1100);
+/// Minimum time for which a step is held.
+const HOLD: Duration = Duration::from_millis(400);
 
 #[derive(Debug)]
 pub(super) struct Baseline {
     pub(super) shape: Shape,
     pub(super) expected: Effects,
+    pub(super) usual: Usual,
     pub(super) routes: Routes,
+    /// Has not followed a request yet.
+    pub(super) namer: Namer,
+    pub(super) has_idle_writes: bool,
     /// The scopes that the idle service uses.
     background: BTreeSet<String>,
     /// How long to wait for background work before a count.
@@ -42,6 +50,8 @@ pub(super) struct Baseline {
     pub(super) grace: Duration,
     /// After this time without progress, a request is taken to wait for something.
     pub(super) stall: Duration,
+    /// A request that has not ended this long after one of its steps was held is waiting for it.
+    pub(super) hold: Duration,
 }
 
 impl Baseline {
@@ -52,34 +62,88 @@ impl Baseline {
     }
 }
 
-/// A request without a fault.
-struct Clean<'a> {
-    request: Request<'a>,
-    seen: Vec<Seen>,
-    took: Duration,
-    /// How long after the request was done its effects appeared.
-    lag: Duration,
-}
-
 pub(super) async fn learn(rig: &Rig<'_>) -> anyhow::Result<Baseline> {
+    let clean = async || Clean::send(Request::new(rig).await?).await;
     // The first request may do more than the others, such as filling a cache.
     let started = Instant::now();
-    clean(rig).await?;
+    Clean::send(Request::new(rig).await.map_err(mention_migration)?).await?;
     let start_up = started.elapsed();
     rig.is_cold.set(false);
-    let (earlier, later) = (clean(rig).await?, clean(rig).await?);
+    let (earlier, later) = (clean().await?, clean().await?);
 
-    rig.cluster.forget_exchanges();
-    sleep(IDLE).await;
-    let background = rig.cluster.exchanges().into_iter().map(|one| one.scope).collect();
-    let (steps, unaimed) = steps::learn(&earlier.seen, &later.seen, &background);
+    let (background, idle) = watch_idle(rig).await;
+    let (tenure_steps, unaimed) = tenure_steps::learn(&earlier.seen, &later.seen, &background);
     ensure!(
-        !steps.is_empty(),
+        rig.has_own_lock() || !tenure_steps.is_empty(),
         "the request made no record of its own in Tenure. Does the service read TENURE_ENDPOINTS, \
-         and find the request's key and principal?"
+         and find the request's key and principal? If it does not use Tenure, add --own-lock"
     );
+    let (routes, expected) = effects(rig, &earlier.request.values, &later.request.values).await?;
+    let lag = earlier.lag.max(later.lag);
+    let settle = SETTLE + 2 * lag;
+    let (took, answered) = (earlier.took.max(later.took), earlier.answered.max(later.answered));
 
-    let (first, second) = (&earlier.request.values, &later.request.values);
+    // After the idle second, so that a time in the body has changed.
+    duplicate(&later.request, &routes, &expected, settle).await?;
+    let pair = later.request.answers();
+
+    let mut cleans = vec![earlier, later];
+    if !rig.relays.is_empty() || !rig.apis.is_empty() {
+        cleans.push(clean().await?);
+    }
+    let firsts: Vec<_> =
+        cleans.iter().filter_map(|it| it.request.answers().into_iter().next()).collect();
+    let (has_idle_writes, namer) = (!idle.is_empty(), Namer::new(idle, routes.clone()));
+    let steps = Steps::of(&Vec::from_iter(cleans.iter().map(|it| it.steps(namer.clone()))));
+    let dependencies = dependencies::learn(rig, &steps).await?;
+    if rig.http.is_none() {
+        worker::check(rig, took).await?;
+    }
+    let calls =
+        routes.iter().flat_map(|(name, all)| all.iter().map(|it| (name.clone(), it.clone())));
+    let (calls, has_own_lock) = (calls.collect(), rig.has_own_lock());
+    Ok(Baseline {
+        shape: Shape { tenure_steps, unaimed, calls, dependencies, steps, has_own_lock },
+        expected,
+        usual: Usual::new(&firsts, &pair),
+        routes,
+        namer,
+        has_idle_writes,
+        background,
+        settle,
+        grace: rig.recovery.max(if lag.is_zero() { GRACE + start_up } else { rig.patience }),
+        stall: GRACE + 3 * took,
+        hold: HOLD + 2 * answered,
+    })
+}
+
+fn mention_migration(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref() {
+        Some(Failure::Exited { flag, .. }) if flag.starts_with("--count") => anyhow!(
+            "{error}\n    The count ran before the first request. If the service creates its own \
+             tables, run that migration before the test"
+        ),
+        _ => error,
+    }
+}
+
+/// The scopes that the idle service uses in Tenure, and the writes that it keeps making.
+async fn watch_idle(rig: &Rig<'_>) -> (BTreeSet<String>, Idle) {
+    let second = async || steps::idle(&rig.gate.record(sleep(IDLE)).await.1);
+    rig.cluster.forget_exchanges();
+    let first = second().await;
+    let scopes = rig.cluster.exchanges().into_iter().map(|one| one.scope).collect();
+    // A late write of the last request is in only one of two seconds.
+    let writes = if first.is_empty() { first } else { &first & &second().await };
+    (scopes, writes)
+}
+
+/// The routes and the effects that two clean requests agree on.
+async fn effects(
+    rig: &Rig<'_>,
+    first: &Values,
+    second: &Values,
+) -> anyhow::Result<(Routes, Effects)> {
     let learned = rig
         .apis
         .iter()
@@ -92,153 +156,34 @@ pub(super) async fn learn(rig: &Rig<'_>) -> anyhow::Result<Baseline> {
         "two requests without a fault had different effects: ({other}) and ({expected}). Keep token \
          endpoints and background calls out of --api, and count only the effects of {{key}}"
     );
-
-    // After the idle second, so that a time in the body has changed.
-    later.request.finish(false).await.context("a duplicate without a fault")?;
-    let bodies_vary = difference(&later.request.answers(), false).is_some();
-    let lag = earlier.lag.max(later.lag);
-    let settle = SETTLE + 2 * lag;
-    sleep(settle).await;
-
-    let mut dependencies = Vec::new();
-    for (name, relay) in &rig.relays {
-        dependencies.push(watch(rig, name, relay).await?);
-    }
-    if rig.http.is_none() {
-        check_worker(rig, later.took).await?;
-    }
-    let calls =
-        routes.iter().flat_map(|(name, all)| all.iter().map(|it| (name.clone(), it.clone())));
-    Ok(Baseline {
-        shape: Shape { steps, unaimed, calls: calls.collect(), dependencies, bodies_vary },
-        expected,
-        routes,
-        background,
-        settle,
-        grace: if lag.is_zero() { GRACE + start_up } else { rig.patience },
-        stall: GRACE + 3 * earlier.took.max(later.took),
-    })
+    Ok((routes, expected))
 }
 
-async fn clean<'a>(rig: &'a Rig<'a>) -> anyhow::Result<Clean<'a>> {
-    let request = Request::new(rig).await?;
-    let began = Instant::now();
-    let lag = succeed(&request, false).await?;
-    leases_ended(rig).await;
-    let took = began.elapsed();
-    sleep(SETTLE).await;
-    Ok(Clean { seen: Seen::all(&rig.cluster.exchanges(), &request.values), request, took, lag })
-}
-
-/// Waits for the end of the leases granted so far. An action in the background may complete long
-/// after its effect, and that step needs its trials too.
-async fn leases_ended(rig: &Rig<'_>) {
-    let granted = rig.cluster.exchanges().into_iter().filter_map(|one| one.heard);
-    let granted = granted.filter(|heard| heard.word == "acquired");
-    let mut tokens: BTreeSet<u64> = granted.filter_map(|heard| heard.token).collect();
-    let deadline = Instant::now() + EFFECTS_WITHIN.min(rig.patience);
-    loop {
-        let ends =
-            rig.cluster.exchanges().into_iter().filter(|it| it.operation != Operation::Extend);
-        for token in ends.filter_map(|one| one.token) {
-            tokens.remove(&token);
-        }
-        if tokens.is_empty() || Instant::now() >= deadline {
-            return;
-        }
-        sleep(POLL).await;
+/// Sends a clean duplicate. With `--own-lock`, its response means "done" from now on.
+async fn duplicate(
+    request: &Request<'_>,
+    routes: &Routes,
+    expected: &Effects,
+    settle: Duration,
+) -> anyhow::Result<()> {
+    let rig = request.rig;
+    if !rig.has_own_lock() {
+        request.finish(false).await.context("a duplicate without a fault")?;
+        sleep(settle).await;
+        return Ok(());
     }
-}
-
-/// Finishes a request, and waits until each `--count` and `--api` has seen an effect. Returns how
-/// long it has waited.
-async fn succeed(request: &Request<'_>, is_done: bool) -> anyhow::Result<Duration> {
-    request.finish(is_done).await.context("without a fault")?;
-    if let Some(refusal) = request.answers().iter().find(|answer| answer.status >= 400) {
-        bail!("the request fails without a fault: it got {refusal}. Check --url, -H and --data");
-    }
-    let (done, mut lag) = (Instant::now(), Duration::ZERO);
-    while let Some(why) = unseen_effect(request).await? {
-        request.rig.service.check()?;
-        ensure!(lag < EFFECTS_WITHIN.min(request.rig.patience), why);
-        sleep(POLL).await;
-        lag = done.elapsed();
-    }
-    Ok(lag)
-}
-
-async fn unseen_effect(request: &Request<'_>) -> anyhow::Result<Option<String>> {
-    let Request { rig, values, .. } = request;
-    if let Some(place) = rig.counts(values).await?.iter().position(|count| *count == 0) {
-        return Ok(Some(format!(
-            "--count {} printed 0 after a request without a fault. It must select what the request \
-             writes, by {{key}} or {{number}}",
-            place + 1
-        )));
-    }
-    let unused = rig.apis.iter().find(|(_, api)| api.writes(values).is_empty());
-    Ok(unused.map(|(name, api)| match api.calls(values).last() {
-        Some(Call { handled: Some(Handled::Failed(status)), .. }) => {
-            format!("--api {name} saw no write succeed: it got {status}. Check your mock")
-        }
-        Some(_) => format!("--api {name} saw no new write. Do requests share an Idempotency-Key?"),
-        None => format!("--api {name} saw no write. Does the service read that variable?"),
-    }))
-}
-
-/// Counts the commits of a request, and its requests to the dependency that contain the key.
-async fn watch(rig: &Rig<'_>, name: &str, relay: &Relay) -> anyhow::Result<Dependency> {
-    let request = Request::new(rig).await?;
-    let (mut tap, mut commits, mut requests) = (relay.tap(), Commits::new(&request), 0);
-    let mut finished = pin!(async {
-        succeed(&request, false).await?;
-        sleep(SETTLE).await;
-        anyhow::Ok(())
-    });
-    let mut is_last = false;
-    while !is_last {
-        let held = tokio::select! {
-            biased;
-            result = &mut finished => {
-                result?;
-                is_last = true;
-                if tap.is_empty() { Vec::new() } else { tap.next().await }
-            }
-            held = tap.next() => held,
-        };
-        requests += held.iter().filter(|chunk| chunk.asks_about(&request.values)).count();
-        commits.look_behind(&held).await?;
-    }
-    ensure!(
-        commits.seen > 0 && requests > 0,
-        "--via {name} saw no write with the key. Does the service read that variable, is TLS off, \
-         and is the key sent as text or as a UUID?"
-    );
-    Ok(Dependency { variable: name.to_owned(), commits: commits.seen, requests })
-}
-
-/// A worker has no port that shows its death. So a message must wait while the worker is dead, and
-/// `--pending` must count it.
-async fn check_worker(rig: &Rig<'_>, usual_time: Duration) -> anyhow::Result<()> {
-    let request = Request::new(rig).await?;
-    rig.service.kill();
-    rig.confirm_death().await?;
     request.deliver(rig.patience).await?;
-    let is_counted = request.pending().await? > 0;
-    sleep(IDLE.max(2 * usual_time)).await;
+    sleep(settle).await;
+    let reply = request.last_reply().unwrap_or(Reply::None);
+    if let Some(done) = reply.answer().filter(|answer| answer.can_mean_done()) {
+        rig.done.replace(Some(done.clone()));
+        return Ok(());
+    }
+    // If the duplicate has repeated an effect, the trials will report that.
     ensure!(
-        rig.counts(&request.values).await?.iter().all(|count| *count == 0),
-        "the service survived SIGKILL, or another worker consumes its queue. Run only this worker, \
-         and not through a container or a service manager"
+        !expected.cover(&rig.effects(&request.values, routes).await?),
+        "a duplicate without a fault got {reply}, which does not tell a caller that the work is \
+         done. A 401, 403, 429, 5xx or Retry-After never does"
     );
-    ensure!(
-        is_counted,
-        "--pending printed 0 while a message was waiting. It must count queued and unacknowledged \
-         messages, without delay"
-    );
-    request.end_leases().await?;
-    rig.restart()?;
-    succeed(&request, true).await?;
-    rig.is_cold.set(false);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The trials that a request's shape calls for, and what they leave out.
+//! The trials that a request's shape calls for.
 
 use std::fmt;
 
@@ -6,19 +6,20 @@ use anyhow::ensure;
 use tenure_testing::Operation;
 
 use super::routes::Route;
-use super::steps::Step;
+use super::steps::{Step, Steps};
+use super::tenure_steps::TenureStep;
 
 /// What a request does without a fault.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Shape {
-    pub(super) steps: Vec<Step>,
-    /// The number of further steps, at which no fault can be aimed.
+    pub(super) tenure_steps: Vec<TenureStep>,
+    /// The number of further steps in Tenure, at which no fault can be aimed.
     pub(super) unaimed: usize,
     /// Each write to an API, with the API's variable.
     pub(super) calls: Vec<(String, Route)>,
     pub(super) dependencies: Vec<Dependency>,
-    /// Whether a clean duplicate gets another body, as when an outer layer adds a request ID.
-    pub(super) bodies_vary: bool,
+    pub(super) steps: Steps,
+    pub(super) has_own_lock: bool,
 }
 
 /// What goes through a `--via`.
@@ -35,11 +36,11 @@ pub(super) struct Dependency {
 pub(super) enum Trial {
     Duplicate,
     /// With the complete that is delayed, so that the duplicates meet a running action.
-    ConcurrentDuplicates(Option<Step>),
+    ConcurrentDuplicates(Option<TenureStep>),
     Tenure {
-        step: Step,
+        step: TenureStep,
         number: usize,
-        fault: StepFault,
+        fault: TenureFault,
     },
     Api {
         variable: String,
@@ -57,10 +58,23 @@ pub(super) enum Trial {
         number: usize,
     },
     Outage,
+    AtStep {
+        step: Step,
+        fault: StepFault,
+    },
+    Restart,
+}
+
+/// What happens while a step is held.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StepFault {
+    Break,
+    Kill,
+    Duplicate,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StepFault {
+pub(super) enum TenureFault {
     KillBefore,
     KillAfter,
     LoseLease,
@@ -87,9 +101,9 @@ impl fmt::Display for Trial {
             Self::ConcurrentDuplicates(_) => f.write_str("concurrent duplicates"),
             Self::Tenure { step, number, fault } => {
                 let fault = match fault {
-                    StepFault::KillBefore => "kill before",
-                    StepFault::KillAfter => "kill after",
-                    StepFault::LoseLease => "lose the lease before",
+                    TenureFault::KillBefore => "kill before",
+                    TenureFault::KillAfter => "kill after",
+                    TenureFault::LoseLease => "lose the lease before",
                 };
                 write!(f, "{fault} {} {number}", step.operation.name())
             }
@@ -113,20 +127,26 @@ impl fmt::Display for Trial {
                 write!(f, "break {variable} request {number}")
             }
             Self::Outage => f.write_str("duplicate during an outage"),
+            Self::AtStep { step, fault } => match fault {
+                StepFault::Break => write!(f, "break {} at {step}", step.variable),
+                StepFault::Kill => write!(f, "kill before {} {step}", step.variable),
+                StepFault::Duplicate => write!(f, "duplicate before {} {step}", step.variable),
+            },
+            Self::Restart => f.write_str("duplicate after a restart"),
         }
     }
 }
 
-/// All trials. The outage comes last, because it is the slowest.
+/// All trials. Scripts rely on their order, so new kinds come last.
 pub(super) fn trials(shape: &Shape) -> Vec<Trial> {
-    let complete = shape.steps.iter().find(|step| step.operation == Operation::Complete);
+    let complete = shape.tenure_steps.iter().find(|step| step.operation == Operation::Complete);
     let mut trials = vec![Trial::Duplicate, Trial::ConcurrentDuplicates(complete.cloned())];
-    for (step, number) in numbered(&shape.steps, |step| step.operation) {
+    for (step, number) in numbered(&shape.tenure_steps, |step| step.operation) {
         let faults: &[_] = match step.operation {
             Operation::Complete => {
-                &[StepFault::KillBefore, StepFault::KillAfter, StepFault::LoseLease]
+                &[TenureFault::KillBefore, TenureFault::KillAfter, TenureFault::LoseLease]
             }
-            _ => &[StepFault::KillAfter],
+            _ => &[TenureFault::KillAfter],
         };
         trials.extend(faults.iter().map(|&fault| Trial::Tenure {
             step: step.clone(),
@@ -146,11 +166,25 @@ pub(super) fn trials(shape: &Shape) -> Vec<Trial> {
                 trials.push(Trial::Commit { variable: variable.clone(), number, fault });
             }
         }
-        let broken = |number| Trial::BreakRequest { variable: variable.clone(), number };
-        trials.extend((1..=*requests).map(broken));
+        if !shape.has_own_lock {
+            let broken = |number| Trial::BreakRequest { variable: variable.clone(), number };
+            trials.extend((1..=*requests).map(broken));
+        }
     }
-    trials.push(Trial::Outage);
+    trials.extend((!shape.has_own_lock).then_some(Trial::Outage));
+    trials.extend(shape.steps.kept.iter().flat_map(|step| at_step(step, shape.has_own_lock)));
+    trials.extend(shape.has_own_lock.then_some(Trial::Restart));
     trials
+}
+
+fn at_step(step: &Step, has_own_lock: bool) -> impl Iterator<Item = Trial> {
+    let faults = [
+        (StepFault::Break, step.is_statement && (has_own_lock || !step.is_near_key)),
+        (StepFault::Duplicate, step.can_commit && has_own_lock),
+        (StepFault::Kill, step.can_commit),
+    ];
+    let applying = faults.into_iter().filter(|(_, applies)| *applies);
+    applying.map(|(fault, _)| Trial::AtStep { step: step.clone(), fault })
 }
 
 /// Each item with its number among those of its kind.
@@ -180,36 +214,19 @@ pub(super) fn select<'a>(trials: &'a [Trial], only: &[String]) -> anyhow::Result
     Ok(trials.iter().zip(&names).filter(|(_, name)| is_selected(name)).map(|it| it.0).collect())
 }
 
-/// What even all trials do not cover.
-pub(super) fn gaps(shape: &Shape) -> Vec<String> {
-    let Shape { unaimed, .. } = shape;
-    let completes = shape.steps.iter().any(|step| step.operation == Operation::Complete);
-    let unaimed_steps = format!("{unaimed} steps in Tenure whose records have unpredictable names");
-    [
-        (shape.dependencies.is_empty(), "crashes between commits, and database errors: add --via"),
-        (shape.calls.is_empty(), "calls to other APIs: add --api"),
-        (!completes, "crashes around a complete, because the request showed none"),
-        (*unaimed > 0, &unaimed_steps),
-        (shape.bodies_vary, "response bodies, which differ even for a clean duplicate"),
-        (true, "effects that no --count or --api sees"),
-        (true, "two faults in one request, and a paused holder that resumes: see `tenure chaos`"),
-    ]
-    .into_iter()
-    .filter(|(applies, _)| *applies)
-    .map(|(_, gap)| gap.to_owned())
-    .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::routes::tests::post;
+    use super::super::steps::tests::steps;
     use super::*;
 
     fn shape() -> Shape {
-        let step = |operation| Step { operation, scope: None, key: None, skip: 0 };
+        let step = |operation| TenureStep { operation, scope: None, key: None, skip: 0 };
         let call = ("PAY".to_owned(), Route::of(&post("/charges"), &[]));
         Shape {
-            steps: [Operation::Acquire, Operation::Acquire, Operation::Complete].map(step).into(),
+            tenure_steps: [Operation::Acquire, Operation::Acquire, Operation::Complete]
+                .map(step)
+                .into(),
             calls: vec![call.clone(), call],
             dependencies: vec![Dependency { variable: "DB".to_owned(), commits: 1, requests: 2 }],
             ..Shape::default()
@@ -259,12 +276,41 @@ mod tests {
     }
 
     #[test]
-    fn the_gaps_name_the_flags_that_would_close_them() {
-        let (full, bare) = (gaps(&shape()).concat(), gaps(&Shape::default()).concat());
-        assert!(bare.contains("add --via") && bare.contains("add --api"), "{bare}");
-        assert!(bare.contains("a complete") && !full.contains("a complete"), "{bare}");
-        assert!(!full.contains("add --") && !full.contains("bodies"), "{full}");
-        let vague = gaps(&Shape { unaimed: 2, bodies_vary: true, ..shape() }).concat();
-        assert!(vague.contains("2 steps") && vague.contains("bodies"), "{vague}");
+    fn the_trials_at_steps_come_last_and_repeat_no_other_trial() {
+        let steps = Steps::of(&[steps("1read* 1begin 1order* 1item 1commit", "")]);
+        let names = |shape| Vec::from_iter(trials(&shape).iter().map(Trial::to_string));
+        assert_eq!(
+            names(Shape { steps: steps.clone(), ..shape() })[17..],
+            [
+                "duplicate during an outage",
+                "kill before DB read",
+                "break DB at item",
+                "break DB at commit after item",
+                "kill before DB commit after item",
+            ]
+        );
+        assert_eq!(
+            names(Shape {
+                steps,
+                dependencies: shape().dependencies,
+                has_own_lock: true,
+                ..Shape::default()
+            }),
+            [
+                "duplicate",
+                "concurrent duplicates",
+                "lose the response to DB commit 1",
+                "kill after DB commit 1",
+                "break DB at read",
+                "duplicate before DB read",
+                "kill before DB read",
+                "break DB at order",
+                "break DB at item",
+                "break DB at commit after item",
+                "duplicate before DB commit after item",
+                "kill before DB commit after item",
+                "duplicate after a restart",
+            ]
+        );
     }
 }

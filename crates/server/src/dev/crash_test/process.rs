@@ -11,7 +11,8 @@ use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::values::{BEFORE_VARIABLE, Values};
+use super::amount::Amount;
+use super::values::Values;
 use crate::run::child::Child;
 use crate::run::launch::Program;
 use crate::run::recording::Recording;
@@ -92,6 +93,15 @@ impl Write for Output {
     }
 }
 
+/// Why a command has failed. `stderr` is quoted.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("{flag} exited with {code}: run it by hand{stderr}")]
+    Exited { flag: String, code: u8, stdout: String, stderr: String },
+    #[error("{flag} did not finish within --patience: run it by hand{stderr}")]
+    TimedOut { flag: String, stderr: String },
+}
+
 /// Runs the user's shell commands.
 #[derive(Debug)]
 pub(super) struct Shell {
@@ -107,19 +117,20 @@ impl Shell {
         template: &str,
         values: &Values,
     ) -> anyhow::Result<String> {
+        values.check_lines(template)?;
         let mut variables = self.variables.clone();
-        variables.insert(BEFORE_VARIABLE.to_owned(), Some(values.before.clone()));
+        variables.extend(values.variables().map(|(name, value)| (name, Some(value))));
         let command = ["sh".into(), "-c".into(), values.command(template).into()].into();
         let (stdout, stderr) = (Output::default(), Output::default());
         let mut process = Process::start(command, variables, [stdout.clone(), stderr.clone()])
             .with_context(|| format!("cannot run {flag}"))?;
-        if timeout(self.patience, process.0.ended()).await.is_err() {
-            bail!("{flag} did not finish within --patience: run it by hand{}", stderr.quoted());
-        }
+        let has_ended = timeout(self.patience, process.0.ended()).await.is_ok();
+        let (flag, stderr) = (flag.to_owned(), stderr.quoted());
         match process.exit_code() {
+            _ if !has_ended => bail!(Failure::TimedOut { flag, stderr }),
             Some(0) if stdout.end.lock().len() < KEPT => Ok(stdout.text()),
             Some(0) => bail!("{flag} must print less than {KEPT} bytes"),
-            Some(code) => bail!("{flag} exited with {code}: run it by hand{}", stderr.quoted()),
+            Some(code) => bail!(Failure::Exited { flag, code, stdout: stdout.text(), stderr }),
             None => bail!("{flag} was killed"),
         }
     }
@@ -129,9 +140,28 @@ impl Shell {
         flag: &str,
         template: &str,
         values: &Values,
-    ) -> anyhow::Result<u64> {
-        let printed = self.run(flag, template, values).await?;
-        let number = printed.parse().ok();
-        number.with_context(|| format!("{flag} must print only a number, not \"{printed:.80}\""))
+    ) -> anyhow::Result<Amount> {
+        let printed =
+            self.run(flag, template, values).await.or_else(|error| match error.downcast_ref() {
+                // As `grep -c` does without a match.
+                Some(Failure::Exited { code: 1, stdout, stderr, .. })
+                    if stdout == "0" && stderr.is_empty() =>
+                {
+                    Ok(stdout.clone())
+                }
+                _ => Err(error),
+            })?;
+        // Picking a number out of other output could hide a repeat.
+        Amount::parse(&printed).with_context(|| {
+            let advice = match printed.as_str() {
+                "" | "NULL" => ". For a sum without rows, use coalesce(sum(…), 0)",
+                text if text.contains('\n') => {
+                    ". Select one row, and turn headings off with psql -At or mysql -N"
+                }
+                _ => "",
+            };
+            let words: Vec<_> = printed.split_whitespace().collect();
+            format!("{flag} must print only a number, not \"{:.80}\"{advice}", words.join(" "))
+        })
     }
 }

@@ -1,4 +1,5 @@
 //! `--via`: carries any TCP protocol to a dependency, and lets a trial hold or cut it.
+//! Its statements also pass the gate.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,6 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use super::gate::{Connection, Gate};
 use super::values::Values;
 
 /// Size of one read, in bytes.
@@ -67,7 +69,7 @@ impl Tap {
 
 impl Relay {
     /// Listens on loopback until the runtime ends.
-    pub(super) async fn open(target: String) -> io::Result<Self> {
+    pub(super) async fn open(variable: String, target: String, gate: Gate) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let relay = Self { address: listener.local_addr()?, shared: Arc::default() };
         let shared = Arc::clone(&relay.shared);
@@ -75,7 +77,8 @@ impl Relay {
             while let Ok((service, _)) = listener.accept().await {
                 let mut connections = shared.connections.lock();
                 while connections.try_join_next().is_some() {}
-                connections.spawn(Arc::clone(&shared).connect(service, target.clone()));
+                let gate = gate.connection(&variable);
+                connections.spawn(Arc::clone(&shared).connect(service, target.clone(), gate));
             }
         });
         Ok(relay)
@@ -98,7 +101,12 @@ impl Relay {
 }
 
 impl Shared {
-    async fn connect(self: Arc<Self>, mut service: TcpStream, target: String) -> io::Result<()> {
+    async fn connect(
+        self: Arc<Self>,
+        mut service: TcpStream,
+        target: String,
+        gate: Connection,
+    ) -> io::Result<()> {
         let open = Arc::clone(&self.open);
         let mut dependency = TcpStream::connect(target).await?;
         service.set_nodelay(true)?;
@@ -107,19 +115,25 @@ impl Shared {
             (service.split(), dependency.split());
         let forward = async {
             let _open = open;
-            self.carry(requests, to_dependency, true).await
+            self.carry(requests, to_dependency, &gate, true).await
         };
-        tokio::try_join!(forward, self.carry(responses, to_service, false)).map(drop)
+        tokio::try_join!(forward, self.carry(responses, to_service, &gate, false)).map(drop)
     }
 
     async fn carry(
         &self,
         mut from: ReadHalf<'_>,
         mut to: WriteHalf<'_>,
+        gate: &Connection,
         is_request: bool,
     ) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(CHUNK);
         while from.read_buf(&mut bytes).await? > 0 {
+            if !is_request {
+                gate.see_response(&bytes);
+            } else if !gate.admits(&bytes).await {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
             let tap = self.tap.lock().clone().filter(|tap| !tap.is_closed());
             if let Some(tap) = tap {
                 let (_hold, released) = oneshot::channel();

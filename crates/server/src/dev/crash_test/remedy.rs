@@ -3,7 +3,7 @@
 use tenure_testing::Operation;
 
 use super::effects::Source;
-use super::plan::{ApiFault, CommitFault, StepFault, Trial};
+use super::plan::{ApiFault, CommitFault, StepFault, TenureFault, Trial};
 use super::verdict::Finding;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,12 +56,54 @@ const REQUEST_RECEIPT: Remedy = Remedy {
     text: "store the response in the same transaction as the writes, so that a retry gets it",
     page: "docs/use/request-receipts.md",
 };
+const DURABLE_JOB: Remedy = Remedy {
+    text: "before you respond or acknowledge, store the job in the database or in a queue that \
+           redelivers it",
+    page: "docs/use/crash-test.md#test-background-work",
+};
 
-pub(super) fn of(trial: &Trial, finding: &Finding) -> Remedy {
-    match finding {
-        Finding::Repeated { source, .. } => of_repeat(trial, source),
-        Finding::Missing { .. } => of_loss(trial),
-        Finding::Denied { .. } | Finding::Differing(..) => REQUEST_RECEIPT,
+// For a service without Tenure. Tenure alone would not fix these either.
+const UNIQUE_KEY: Remedy = Remedy {
+    text: "insert the key under a unique constraint, in the same transaction as the writes. A lock \
+           outside that transaction is not enough, and neither is Tenure without a receipt",
+    page: OWN_REMEDIES,
+};
+const DONE_WITH_THE_WRITES: Remedy = Remedy {
+    text: "commit the key in the same transaction as all writes, and fail the request if a write \
+           or the commit fails",
+    page: OWN_REMEDIES,
+};
+const EXPIRING_LOCK: Remedy = Remedy {
+    text: "replace the lock with a unique key in the same transaction as the writes. If the lock \
+           does expire, raise --own-lock",
+    page: OWN_REMEDIES,
+};
+const SAME_RESPONSE: Remedy = Remedy {
+    text: "give every duplicate of a finished request the same response, and a duplicate of a \
+           running request a 409 with Retry-After",
+    page: OWN_REMEDIES,
+};
+const OWN_REMEDIES: &str = "docs/use/crash-test.md#fix-a-finding";
+
+/// What else decides on the remedy.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Circumstances {
+    pub(super) has_own_lock: bool,
+    /// Whether the trial has broken background work.
+    pub(super) is_background: bool,
+}
+
+pub(super) fn of(trial: &Trial, finding: &Finding, circumstances: Circumstances) -> Remedy {
+    match (finding, circumstances.has_own_lock) {
+        (Finding::Missing { .. }, _) if circumstances.is_background => DURABLE_JOB,
+        (Finding::Stuck(_), _) => EXPIRING_LOCK,
+        (Finding::Repeated { source: Source::Api(..), .. }, true) => PROVIDER_KEY,
+        (Finding::Repeated { .. }, true) => UNIQUE_KEY,
+        (Finding::Missing { .. }, true) => DONE_WITH_THE_WRITES,
+        (Finding::Denied { .. } | Finding::Differing(..), true) => SAME_RESPONSE,
+        (Finding::Repeated { source, .. }, false) => of_repeat(trial, source),
+        (Finding::Missing { .. }, false) => of_loss(trial),
+        (Finding::Denied { .. } | Finding::Differing(..), false) => REQUEST_RECEIPT,
     }
 }
 
@@ -72,7 +114,9 @@ fn of_repeat(trial: &Trial, source: &Source) -> Remedy {
         (_, Source::Api(..)) => PROVIDER_KEY,
         (Trial::Commit { fault: CommitFault::LoseResponse, .. }, _) => UNKNOWN_COMMIT,
         (Trial::Api { fault: ApiFault::Error | ApiFault::LoseResponse, .. }, _)
-        | (Trial::BreakRequest { .. }, _) => ERROR_AFTER_EFFECT,
+        | (Trial::BreakRequest { .. } | Trial::AtStep { fault: StepFault::Break, .. }, _) => {
+            ERROR_AFTER_EFFECT
+        }
         _ => RECEIPT,
     }
 }
@@ -80,10 +124,11 @@ fn of_repeat(trial: &Trial, source: &Source) -> Remedy {
 fn of_loss(trial: &Trial) -> Remedy {
     match trial {
         Trial::Tenure { step, .. } if step.operation == Operation::Acquire => ACKNOWLEDGE_LAST,
-        Trial::Tenure { fault: StepFault::KillAfter, .. } => COMMIT_FIRST,
-        Trial::Tenure { .. } | Trial::Commit { .. } | Trial::Api { fault: ApiFault::Kill, .. } => {
-            ONE_TRANSACTION
-        }
+        Trial::Tenure { fault: TenureFault::KillAfter, .. } => COMMIT_FIRST,
+        Trial::Tenure { .. }
+        | Trial::Commit { .. }
+        | Trial::AtStep { fault: StepFault::Kill, .. }
+        | Trial::Api { fault: ApiFault::Kill, .. } => ONE_TRANSACTION,
         _ => RAISE,
     }
 }

@@ -5,9 +5,11 @@ use std::fmt::{self, Write as _};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::args::Args;
+use super::inject::Reach;
 use super::learn::Baseline;
 use super::plan::Trial;
-use super::remedy;
+use super::remedy::{self, Circumstances};
 use super::trial::Played;
 use super::verdict::{Finding, Outcome, Verdict};
 use crate::common::output::{self, Format, harmless, say};
@@ -17,8 +19,10 @@ use crate::common::shell::quoted;
 pub(super) struct Report {
     format: Format,
     started: Instant,
-    /// The number of trials without `--only`.
-    planned: usize,
+    has_own_lock: bool,
+    has_recovery: bool,
+    /// The names of the trials without `--only`, and without those that are not covered.
+    planned: Vec<String>,
     gaps: Vec<String>,
     rows: Vec<Row>,
 }
@@ -31,32 +35,51 @@ struct Row {
 }
 
 impl Report {
-    pub(super) fn new(format: Format) -> Self {
-        Self { format, started: Instant::now(), planned: 0, gaps: Vec::new(), rows: Vec::new() }
+    pub(super) fn new(format: Format, args: &Args) -> Self {
+        let (has_own_lock, has_recovery) = (args.own_lock.is_some(), args.recovery.is_some());
+        let (planned, gaps, rows) = Default::default();
+        Self { format, started: Instant::now(), has_own_lock, has_recovery, planned, gaps, rows }
     }
 
-    pub(super) fn begin(
-        &mut self,
-        baseline: &Baseline,
-        planned: usize,
-        gaps: Vec<String>,
-    ) -> anyhow::Result<()> {
-        (self.planned, self.gaps) = (planned, gaps);
-        self.print_timed(format_args!("without a fault: {}", baseline.expected))
+    pub(super) fn begin(&mut self, baseline: &Baseline, planned: &[Trial]) -> anyhow::Result<()> {
+        self.planned = planned.iter().map(Trial::to_string).collect();
+        self.progress(format_args!("without a fault: {}", baseline.expected))?;
+        let steps = &baseline.shape.steps.kept;
+        steps
+            .iter()
+            .try_for_each(|step| self.print(format_args!("{:9}step: {} {step}", "", step.variable)))
     }
 
     /// Adds a trial, or replaces its earlier outcome.
-    pub(super) fn add(&mut self, trial: &Trial, played: &Played) -> anyhow::Result<()> {
-        let row = Row {
-            name: trial.to_string(),
-            verdict: played.outcome.verdict(),
-            json: as_json(trial, played),
-        };
-        match self.rows.iter_mut().find(|earlier| earlier.name == row.name) {
-            Some(earlier) => *earlier = row,
-            None => self.rows.push(row),
+    pub(super) fn add(&mut self, trial: &Trial, played: &Played<'_>) -> anyhow::Result<()> {
+        if played.outcome != Outcome::Locked {
+            let (name, verdict) = (trial.to_string(), played.outcome.verdict());
+            self.rows.retain(|earlier| earlier.name != name);
+            self.rows.push(Row { name, verdict, json: self.as_json(trial, played) });
+            self.rows.sort_by_key(|row| self.planned.iter().position(|name| *name == row.name));
         }
-        self.print_timed(as_text(trial, played))
+        self.progress(self.as_text(trial, played))
+    }
+
+    /// Lists a trial's step as not covered.
+    pub(super) fn leave_out(&mut self, trial: &Trial, gap: String) -> anyhow::Result<()> {
+        self.planned.retain(|name| *name != trial.to_string());
+        if !self.gaps.contains(&gap) {
+            self.gaps.push(gap);
+        }
+        self.progress(format_args!("{trial}: not covered"))
+    }
+
+    pub(super) fn add_gaps(&mut self, gaps: Vec<String>) {
+        self.gaps.extend(gaps);
+    }
+
+    pub(super) fn gaps(&self) -> &[String] {
+        &self.gaps
+    }
+
+    pub(super) fn has_trials(&self) -> bool {
+        !self.rows.is_empty()
     }
 
     /// Prints the verdict. `error` is why the run broke off.
@@ -67,8 +90,8 @@ impl Report {
             self.print(format_args!("not tested: {why}"))?;
         }
         let (ran, seconds) = (self.rows.len(), self.started.elapsed().as_secs());
-        if ran < self.planned {
-            let (left_out, planned) = (self.planned - ran, self.planned);
+        if ran < self.planned.len() {
+            let (left_out, planned) = (self.planned.len() - ran, self.planned.len());
             self.gaps.insert(0, format!("{left_out} of the {planned} trials, which did not run"));
         }
         if verdict == Verdict::Valid {
@@ -92,7 +115,7 @@ impl Report {
         Ok(verdict)
     }
 
-    fn print_timed(&self, text: impl fmt::Display) -> anyhow::Result<()> {
+    pub(super) fn progress(&self, text: impl fmt::Display) -> anyhow::Result<()> {
         self.print(format_args!("{:5.1} s  {text}", self.started.elapsed().as_secs_f64()))
     }
 
@@ -104,44 +127,74 @@ impl Report {
         }
         text.to_string().split('\n').try_for_each(|line| output::line(harmless(line)))
     }
+
+    /// The text of a finding's remedy, and its page.
+    fn remedy(
+        &self,
+        trial: &Trial,
+        played: &Played<'_>,
+        finding: &Finding,
+    ) -> (String, &'static str) {
+        let is_background = played.reach == Reach::Background;
+        let remedy = remedy::of(
+            trial,
+            finding,
+            Circumstances { has_own_lock: self.has_own_lock, is_background },
+        );
+        let patience = match (finding, self.has_recovery) {
+            (Finding::Missing { .. }, false) => {
+                ". If a background job makes up for it later, add --recovery 30s, or as long as the job needs"
+            }
+            (Finding::Missing { .. }, true) => {
+                ". If a background job makes up for it later, raise --recovery"
+            }
+            _ => "",
+        };
+        (format!("{}{patience}", remedy.text), remedy.page)
+    }
+
+    fn as_text(&self, trial: &Trial, played: &Played<'_>) -> String {
+        let mut text = match &played.outcome {
+            Outcome::Survived => return format!("{trial}: ok"),
+            Outcome::Refused(status) => return format!("{trial}: ok, {status} without an effect"),
+            Outcome::AwaitsOperator => return format!("{trial}: ok, awaits an operator"),
+            Outcome::Locked => {
+                return format!("{trial}: no final response yet, continues after --own-lock");
+            }
+            Outcome::NotTested(why) => format!("{trial}: not tested: {why}"),
+            Outcome::Invalid(_) => format!("{trial}: INVALID"),
+        };
+        let findings = findings(played);
+        for finding in findings {
+            let _ = write!(text, "\n  {finding}");
+        }
+        let _ = write!(text, "\n  with the key {}:", played.request.values.key);
+        for line in &played.story {
+            let _ = write!(text, "\n    {line}");
+        }
+        if let Some((remedy, page)) =
+            findings.first().map(|finding| self.remedy(trial, played, finding))
+        {
+            let _ = write!(text, "\n  usual remedy: {remedy}\n  see: {page}");
+        }
+        text + "\n  repeat with: --only " + &quoted(&trial.to_string())
+    }
+
+    fn as_json(&self, trial: &Trial, played: &Played<'_>) -> Value {
+        let finding = |finding: &Finding| {
+            let (remedy, page) = self.remedy(trial, played, finding);
+            json!({"kind": finding.kind(), "what": finding.to_string(), "remedy": remedy, "page": page})
+        };
+        let Played { outcome, request, story, .. } = played;
+        let not_tested = if let Outcome::NotTested(why) = outcome { Some(why) } else { None };
+        json!({
+            "name": trial.to_string(), "verdict": outcome.verdict().name(), "key": request.values.key.to_string(),
+            "awaits_operator": *outcome == Outcome::AwaitsOperator, "not_tested": not_tested,
+            "findings": findings(played).iter().map(finding).collect::<Vec<_>>(), "story": story,
+        })
+    }
 }
 
-fn as_text(trial: &Trial, played: &Played) -> String {
-    let mut text = match &played.outcome {
-        Outcome::Survived => return format!("{trial}: ok"),
-        Outcome::Refused(status) => return format!("{trial}: ok, {status} without an effect"),
-        Outcome::AwaitsOperator => return format!("{trial}: ok, awaits an operator"),
-        Outcome::NotTested(why) => format!("{trial}: not tested: {why}"),
-        Outcome::Invalid(_) => format!("{trial}: INVALID"),
-    };
-    let findings = findings(played);
-    for finding in findings {
-        let _ = write!(text, "\n  {finding}");
-    }
-    let _ = write!(text, "\n  with the key {}:", played.values.key);
-    for line in &played.story {
-        let _ = write!(text, "\n    {line}");
-    }
-    if let Some(remedy) = findings.first().map(|finding| remedy::of(trial, finding)) {
-        let _ = write!(text, "\n  usual remedy: {}\n  see: {}", remedy.text, remedy.page);
-    }
-    text + "\n  repeat with: --only " + &quoted(&trial.to_string())
-}
-
-fn as_json(trial: &Trial, played: &Played) -> Value {
-    let finding = |finding: &Finding| {
-        let remedy = remedy::of(trial, finding);
-        json!({"kind": finding.kind(), "what": finding.to_string(), "remedy": remedy.text, "page": remedy.page})
-    };
-    let Played { outcome, values, story } = played;
-    let not_tested = if let Outcome::NotTested(why) = outcome { Some(why) } else { None };
-    json!({
-        "name": trial.to_string(), "verdict": outcome.verdict().name(), "key": values.key.to_string(),
-        "awaits_operator": *outcome == Outcome::AwaitsOperator, "not_tested": not_tested,
-        "findings": findings(played).iter().map(finding).collect::<Vec<_>>(), "story": story,
-    })
-}
-
-fn findings(played: &Played) -> &[Finding] {
+fn findings<'a>(played: &'a Played<'_>) -> &'a [Finding] {
     if let Outcome::Invalid(findings) = &played.outcome { findings } else { &[] }
 }

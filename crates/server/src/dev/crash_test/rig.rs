@@ -1,6 +1,6 @@
 //! Everything that runs during a crash test.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
@@ -11,16 +11,20 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::address::Located;
+use super::amount::Amount;
 use super::api::Api;
 use super::args::Args;
 use super::cluster::Cluster;
 use super::effects::{Effects, Source};
+use super::gate::Gate;
 use super::http::Template;
 use super::process::{Shell, Variables};
 use super::relay::Relay;
+use super::reply::Answer;
 use super::routes::{Route, Routes};
 use super::service::Service;
 use super::values::Values;
+use crate::common::durations::Millis;
 
 /// Below Linux's ephemeral ports, so that nothing is given the port while the service is down.
 const PORTS: Range<u16> = 20_000..32_000;
@@ -35,6 +39,8 @@ pub(super) const POLL: Duration = Duration::from_millis(100);
 pub(super) struct Rig<'a> {
     pub(super) args: &'a Args,
     pub(super) patience: Duration,
+    /// Zero without `--recovery`.
+    pub(super) recovery: Duration,
     /// First, so that it is killed before the cluster ends.
     pub(super) service: Service,
     pub(super) cluster: Cluster,
@@ -42,10 +48,17 @@ pub(super) struct Rig<'a> {
     pub(super) http: Option<Template>,
     pub(super) relays: BTreeMap<String, Relay>,
     pub(super) apis: BTreeMap<String, Api>,
+    pub(super) gate: Gate,
     pub(super) shell: Shell,
     pub(super) port: u16,
     /// Whether the service has been restarted, or has lost connections, since a clean request.
     pub(super) is_cold: Cell<bool>,
+    /// Whether the running service may still have a connection that a trial has broken.
+    pub(super) has_broken_connections: Cell<bool>,
+    /// Whether a caller had to retry a 409 without `Retry-After`.
+    pub(super) has_seen_bare_conflict: Cell<bool>,
+    /// With `--own-lock`, the response to the clean duplicate.
+    pub(super) done: RefCell<Option<Answer>>,
 }
 
 impl<'a> Rig<'a> {
@@ -56,15 +69,18 @@ impl<'a> Rig<'a> {
 
         let (mut relays, mut apis, mut redirected) =
             (BTreeMap::new(), BTreeMap::new(), Variables::new());
+        let gate = Gate::default();
         for name in &args.via {
             let target = Located::new(name, &variable(name, &redirected)?, args.allow_remote)?;
-            let relay = Relay::open(target.address()).await.context("cannot listen for --via")?;
+            let relay = Relay::open(name.clone(), target.address(), gate.clone()).await;
+            let relay = relay.context("cannot listen for --via")?;
             redirected.insert(name.clone(), Some(target.with_address(relay.address)));
             relays.insert(name.clone(), relay);
         }
         for name in &args.api {
             let mock = Located::http(name, &variable(name, &redirected)?, args.allow_remote)?;
-            let api = Api::open(mock.address()).await.context("cannot listen for --api")?;
+            let api = Api::open(name.clone(), mock.address(), gate.clone()).await;
+            let api = api.context("cannot listen for --api")?;
             redirected.insert(name.clone(), Some(mock.with_address(api.address)));
             apis.insert(name.clone(), api);
         }
@@ -76,40 +92,69 @@ impl<'a> Rig<'a> {
             );
         }
 
-        let cluster = Cluster::start().await?;
-        let variables = [
-            ("TENURE_ENDPOINTS", cluster.address()),
-            ("TENURE_HTTP", cluster.address()),
-            ("PORT", Some(port.to_string())),
-            // These are for another cluster.
-            ("TENURE_CA", None),
-            ("TENURE_CREDENTIAL", None),
-            ("TENURE_CREDENTIAL_FILE", None),
-            ("TENURE_REGION", None),
-        ];
-        let variables: Variables = variables.map(|(name, value)| (name.to_owned(), value)).into();
+        let cluster =
+            if args.own_lock.is_some() { Cluster::default() } else { Cluster::start().await? };
+        let variables = variables(&cluster, port);
         redirected.extend(variables.clone());
-        let service = Service::new(args, redirected)?;
         let patience = args.patience.duration();
-        let (shell, is_cold) = (Shell { variables, patience }, Cell::new(true));
-        let rig =
-            Self { args, patience, service, cluster, http, relays, apis, shell, port, is_cold };
+        let rig = Self {
+            args,
+            patience,
+            recovery: args.recovery.map_or(Duration::ZERO, Millis::duration),
+            service: Service::new(args, redirected)?,
+            cluster,
+            http,
+            relays,
+            apis,
+            gate,
+            shell: Shell { variables, patience },
+            port,
+            is_cold: Cell::new(true),
+            has_broken_connections: Cell::default(),
+            has_seen_bare_conflict: Cell::default(),
+            done: RefCell::default(),
+        };
         rig.restart()?;
         Ok(rig)
     }
 
+    pub(super) fn has_own_lock(&self) -> bool {
+        self.args.own_lock.is_some()
+    }
+
     pub(super) fn restart(&self) -> anyhow::Result<()> {
         self.is_cold.set(true);
+        self.has_broken_connections.set(false);
         self.service.start()
+    }
+
+    pub(super) fn note_broken_connections(&self) {
+        self.is_cold.set(true);
+        self.has_broken_connections.set(true);
+    }
+
+    /// Fails if the service has exited by itself. With `--own-lock`, a service that exits after a
+    /// broken connection is restarted instead, as its supervisor would do.
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        match self.service.check() {
+            Err(_) if self.has_own_lock() && self.has_broken_connections.get() => self.restart(),
+            checked => checked,
+        }
+    }
+
+    /// What the service sends belongs to this key from now on, unless it names an earlier key.
+    pub(super) fn turn_to(&self, values: &Values) {
+        self.apis.values().for_each(|api| api.begin(values));
+        self.gate.begin(values);
     }
 
     /// Waits until the service accepts connections. Nothing shows that of a worker.
     pub(super) async fn listening(&self) -> anyhow::Result<()> {
-        self.service.check()?;
+        self.check()?;
         let Some(http) = &self.http else { return Ok(()) };
         let deadline = Instant::now() + self.patience;
         while !http.is_listening().await {
-            self.service.check()?;
+            self.check()?;
             ensure!(
                 Instant::now() < deadline,
                 "the service did not listen on {} within --patience. Does it read PORT?{}",
@@ -148,7 +193,7 @@ impl<'a> Rig<'a> {
     }
 
     /// What each `--count` prints.
-    pub(super) async fn counts(&self, values: &Values) -> anyhow::Result<Vec<u64>> {
+    pub(super) async fn counts(&self, values: &Values) -> anyhow::Result<Vec<Amount>> {
         let count = async |(number, command): (usize, &String)| {
             self.shell.number(&format!("--count {number}"), command, values).await
         };
@@ -164,13 +209,25 @@ impl<'a> Rig<'a> {
             (1..).map(Source::Count).zip(self.counts(values).await?).collect();
         for (name, api) in &self.apis {
             let known = routes.get(name).map(Vec::as_slice).unwrap_or_default();
-            for write in api.writes(values) {
-                *effects.entry(Source::Api(name.clone(), Route::of(&write, known))).or_default() +=
-                    1;
+            for write in api.effects(values) {
+                let source = Source::Api(name.clone(), Route::of(&write, known));
+                effects.entry(source).or_default().increment();
             }
         }
         Ok(Effects(effects))
     }
+}
+
+/// The variables of the service and of the user's commands.
+fn variables(cluster: &Cluster, port: u16) -> Variables {
+    let mut variables = vec![("PORT", Some(port.to_string()))];
+    if let Some(address) = cluster.address() {
+        variables.extend(["TENURE_ENDPOINTS", "TENURE_HTTP"].map(|it| (it, Some(address.clone()))));
+        // These are for another cluster.
+        let removed = ["TENURE_CA", "TENURE_CREDENTIAL", "TENURE_CREDENTIAL_FILE", "TENURE_REGION"];
+        variables.extend(removed.map(|name| (name, None)));
+    }
+    variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 fn variable(name: &str, taken: &Variables) -> anyhow::Result<String> {

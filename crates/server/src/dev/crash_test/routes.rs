@@ -12,7 +12,7 @@ pub(super) struct Write {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Route {
-    method: String,
+    pub(super) method: String,
     /// None matches any segment.
     segments: Vec<Option<String>>,
 }

@@ -1,137 +1,259 @@
-//! The steps that a request takes in Tenure, and how to aim a fault at them for another key.
-//!
-//! Services also call Tenure in the background, and a record's name may be a hash or have a user in
-//! it. So two requests are compared, and a fault is aimed at what their names have in common.
+//! Decides which statements and API calls are the steps of a request, and names them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
-use tenure_client::Name;
-use tenure_testing::{Exchange, Fault, Operation};
+use tokio::time::Instant;
 
-use super::values::{Values, has_placeholder};
+use super::routes::{Route, Routes, Write};
+use super::wire::{Kind, Statement};
 
-/// A granted acquire or an accepted complete. Its name has placeholders for the key and the number.
+/// Something that the service sends through a `--via` or an `--api`.
 #[derive(Debug, Clone)]
-pub(super) struct Seen {
-    operation: Operation,
-    scope: String,
-    key: String,
+pub(super) struct Sent {
+    pub(super) at: Instant,
+    pub(super) variable: String,
+    pub(super) what: What,
 }
 
-impl Seen {
-    pub(super) fn all(exchanges: &[Exchange], values: &Values) -> Vec<Self> {
-        let seen = |one: &Exchange| {
-            let word = one.heard.as_ref()?.word.as_str();
-            // An acquire names a semaphore, and not the slot that it gets.
-            let name = Name::of_record(&one.scope, &one.key).ok()?;
-            let name = if word == "acquired" { name.slot(0) } else { name };
-            let (scope, key) = (values.blank(name.scope()), values.blank(name.key()));
-            let seen = Self { operation: one.operation, scope, key };
-            ["acquired", "completed"].contains(&word).then_some(seen)
-        };
-        exchanges.iter().filter_map(seen).collect()
-    }
-
-    fn is_own(&self, background: &BTreeSet<String>) -> bool {
-        has_placeholder(&self.scope)
-            || has_placeholder(&self.key)
-            || !background.contains(&self.scope)
-    }
+#[derive(Debug, Clone)]
+pub(super) enum What {
+    Statement {
+        statement: Statement,
+        connection: u64,
+        /// Whether the key is in the bytes that were sent together with the statement.
+        is_near_key: bool,
+    },
+    Call(Write),
 }
 
-/// The request after the first `skip` with this operation, scope and key. None matches anything.
+/// The shapes of the keyless statements that an idle service sends, each with its variable.
+pub(super) type Idle = BTreeSet<(String, u64)>;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Step {
-    pub(super) operation: Operation,
-    pub(super) scope: Option<String>,
-    pub(super) key: Option<String>,
-    pub(super) skip: usize,
+    pub(super) variable: String,
+    /// Such as `insert orders`, `commit after insert orders` or `POST /v1/charges`.
+    pub(super) name: String,
+    /// Its place among the request's steps with this name, from 1.
+    pub(super) number: usize,
+    pub(super) can_commit: bool,
+    pub(super) is_statement: bool,
+    /// Whether a trial that aims at requests with the key also breaks this step.
+    pub(super) is_near_key: bool,
+    /// Whether a clean request has taken this step after its success.
+    pub(super) is_background: bool,
 }
 
 impl Step {
-    pub(super) fn aim(&self, fault: Fault, values: &Values) -> Fault {
-        let mut fault = fault.on(self.operation).skip(self.skip as u64);
-        if let Some(scope) = &self.scope {
-            fault = fault.scope(values.unblank(scope));
-        }
-        if let Some(key) = &self.key {
-            fault = fault.key(values.unblank(key));
-        }
-        fault
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.number == other.number && self.is_like(other)
     }
 
-    fn matches(&self, seen: &Seen) -> bool {
-        self.operation == seen.operation
-            && self.scope.as_ref().is_none_or(|scope| *scope == seen.scope)
-            && self.key.as_ref().is_none_or(|key| *key == seen.key)
+    fn is_like(&self, other: &Self) -> bool {
+        self.variable == other.variable && self.name == other.name
     }
 }
 
-/// The steps of a request, given those of an earlier one, and the scopes that the idle service uses.
-/// Also returns the number of steps at which no fault can be aimed.
-pub(super) fn learn(
-    earlier: &[Seen],
-    seen: &[Seen],
-    background: &BTreeSet<String>,
-) -> (Vec<Step>, usize) {
-    let earlier: Vec<_> = earlier.iter().filter(|one| one.is_own(background)).collect();
-    let own: Vec<_> = seen.iter().filter(|one| one.is_own(background)).collect();
-    let step = |(place, one): (usize, &&Seen)| {
-        let step = Step {
-            operation: one.operation,
-            scope: earlier.iter().any(|it| it.scope == one.scope).then(|| one.scope.clone()),
-            key: earlier.iter().any(|it| it.key == one.key).then(|| one.key.clone()),
-            skip: 0,
-        };
-        Step { skip: own.iter().take(place).filter(|it| step.matches(it)).count(), ..step }
-    };
-    let mut steps: Vec<Step> = own.iter().enumerate().map(step).collect();
-    // A position alone identifies a step only if nothing else calls Tenure.
-    if !background.is_empty() || earlier.len() != own.len() {
-        steps.retain(|step| step.scope.is_some() || step.key.is_some());
+impl fmt::Display for Step {
+    /// Without the variable.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.number == 1 {
+            f.write_str(&self.name)
+        } else {
+            write!(f, "{} {}", self.name, self.number)
+        }
     }
-    let unaimed = own.len() - steps.len();
-    (steps, unaimed)
+}
+
+/// Follows one request.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Namer {
+    idle: Idle,
+    routes: Routes,
+    /// The last step of each connection or session since its last commit.
+    uncommitted: BTreeMap<u64, String>,
+    counts: BTreeMap<(String, String), usize>,
+}
+
+impl Namer {
+    pub(super) fn new(idle: Idle, routes: Routes) -> Self {
+        Self { idle, routes, ..Self::default() }
+    }
+
+    /// None if this is no step.
+    pub(super) fn step(&mut self, sent: &Sent) -> Option<Step> {
+        let variable = sent.variable.clone();
+        let (name, can_commit, is_near_key) = match &sent.what {
+            What::Call(write) => {
+                let known = self.routes.get(&variable).map(Vec::as_slice).unwrap_or_default();
+                (Route::of(write, known).to_string(), true, false)
+            }
+            What::Statement { statement, connection, is_near_key } => {
+                let can_commit = statement.kind == Kind::Commit || !statement.is_in_transaction;
+                (self.name(&variable, statement, *connection)?, can_commit, *is_near_key)
+            }
+        };
+        let count = self.counts.entry((variable.clone(), name.clone())).or_default();
+        *count += 1;
+        let (number, is_statement) = (*count, matches!(sent.what, What::Statement { .. }));
+        Some(Step {
+            variable,
+            name,
+            number,
+            can_commit,
+            is_statement,
+            is_near_key,
+            is_background: false,
+        })
+    }
+
+    fn name(&mut self, variable: &str, statement: &Statement, connection: u64) -> Option<String> {
+        let owner = statement.session.unwrap_or(connection);
+        let is_step = match statement.kind {
+            // A poller's commits look like the request's own, so the idle ones are not subtracted.
+            Kind::Commit => {
+                return self.uncommitted.remove(&owner).map(|last| format!("commit after {last}"));
+            }
+            Kind::Begin | Kind::Rollback => {
+                self.uncommitted.remove(&owner);
+                false
+            }
+            Kind::Autocommit(_) => false,
+            Kind::Read => statement.key.is_some(),
+            Kind::Write => {
+                statement.key.is_some()
+                    || !self.idle.contains(&(variable.to_owned(), statement.shape))
+            }
+        };
+        is_step.then(|| {
+            self.uncommitted.insert(owner, statement.name.clone());
+            statement.name.clone()
+        })
+    }
+}
+
+/// The keyless writes of a time without requests.
+pub(super) fn idle(sent: &[Sent]) -> Idle {
+    let shape = |one: &Sent| match &one.what {
+        What::Statement { statement: it, .. } if it.kind == Kind::Write && it.key.is_none() => {
+            Some((one.variable.clone(), it.shape))
+        }
+        _ => None,
+    };
+    sent.iter().filter_map(shape).collect()
+}
+
+/// The steps of several clean requests.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Steps {
+    /// The steps that get trials, in their order.
+    pub(super) kept: Vec<Step>,
+    /// The steps between the first and the last of a repeated step, one for each name.
+    pub(super) repeated: Vec<Step>,
+    /// The steps that only some requests took, one for each name.
+    pub(super) occasional: Vec<Step>,
+}
+
+impl Steps {
+    pub(super) fn of(requests: &[Vec<Step>]) -> Self {
+        let everywhere =
+            |step: &Step| requests.iter().all(|all| all.iter().any(|it| it.is_same(step)));
+        let last = requests.last().into_iter().flatten();
+        let shared: Vec<&Step> = last.filter(|step| everywhere(step)).collect();
+        let mut steps = Self::default();
+        for &step in &shared {
+            let like =
+                shared.iter().filter(|it| it.is_like(step) && it.can_commit == step.can_commit);
+            if like.clone().all(|it| it.number >= step.number)
+                || like.clone().all(|it| it.number <= step.number)
+            {
+                let is_background =
+                    requests.iter().flatten().any(|it| it.is_same(step) && it.is_background);
+                steps.kept.push(Step { is_background, ..step.clone() });
+            } else {
+                add_name(&mut steps.repeated, step);
+            }
+        }
+        for step in requests.iter().flatten().filter(|step| !everywhere(step)) {
+            add_name(&mut steps.occasional, step);
+        }
+        steps
+    }
+}
+
+fn add_name(steps: &mut Vec<Step>, step: &Step) {
+    if !steps.iter().any(|other| other.is_like(step)) {
+        steps.push(step.clone());
+    }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    /// Learns from two lists of acquires, each written as scope/key.
-    fn aims(earlier: &str, seen: &str, background: &[&str]) -> (Vec<String>, usize) {
-        let acquire = |name: &str| {
-            let (scope, key) = name.split_once('/').unwrap();
-            Seen { operation: Operation::Acquire, scope: scope.to_owned(), key: key.to_owned() }
+    /// Each statement is written as its connection and a word, with `*` for the key. The words
+    /// `begin`, `commit`, `rollback` and `read` are such statements, and others are writes.
+    fn sent(statements: &str) -> Vec<Sent> {
+        let mut open = BTreeSet::new();
+        let one = |text: &str| {
+            let (connection, name) =
+                (u64::from(text.as_bytes()[0]), text[1..].trim_end_matches('*'));
+            let is_in_transaction = open.contains(&connection);
+            let kind = match name {
+                "begin" => Kind::Begin,
+                "commit" => Kind::Commit,
+                "rollback" => Kind::Rollback,
+                "read" => Kind::Read,
+                _ => Kind::Write,
+            };
+            match kind {
+                Kind::Begin => drop(open.insert(connection)),
+                Kind::Commit | Kind::Rollback => drop(open.remove(&connection)),
+                _ => {}
+            }
+            let (key, shape) =
+                (text.ends_with('*').then_some(0), name.bytes().map(u64::from).sum());
+            let name = name.to_owned();
+            let statement = Statement { kind, name, shape, key, is_in_transaction, session: None };
+            let what = What::Statement { statement, connection, is_near_key: key.is_some() };
+            Sent { at: Instant::now(), variable: "DB".to_owned(), what }
         };
-        let all = |names: &str| names.split_whitespace().map(acquire).collect::<Vec<_>>();
-        let background = background.iter().map(|scope| (*scope).to_owned()).collect();
-        let (steps, unaimed) = learn(&all(earlier), &all(seen), &background);
-        let text = |Step { scope, key, skip, .. }| {
-            format!("{}/{}+{skip}", scope.unwrap_or("*".to_owned()), key.unwrap_or("*".to_owned()))
-        };
-        (steps.into_iter().map(text).collect(), unaimed)
+        statements.split_whitespace().map(one).collect()
+    }
+
+    pub(in crate::dev::crash_test) fn steps(statements: &str, while_idle: &str) -> Vec<Step> {
+        let mut namer = Namer::new(idle(&sent(while_idle)), Routes::new());
+        sent(statements).iter().filter_map(|one| namer.step(one)).collect()
+    }
+
+    /// With `!` if the step can commit.
+    fn names(steps: &[Step]) -> String {
+        let name = |step: &Step| format!("{step}{}", if step.can_commit { "!" } else { "" });
+        steps.iter().map(name).collect::<Vec<_>>().join(", ")
     }
 
     #[test]
-    fn a_fault_is_aimed_at_what_two_requests_have_in_common() {
-        let earlier = "shop.ada/{key} stock/lock mail/17 mail/18";
-        let (steps, unaimed) = aims(earlier, "shop.bob/{key} stock/lock mail/19 mail/20", &[]);
-        assert_eq!(steps, ["*/{key}+0", "stock/lock+0", "mail/*+0", "mail/*+1"]);
-        assert_eq!(unaimed, 0);
+    fn a_step_has_the_key_or_writes_or_commits_after_a_step() {
+        let request = "1read 1read* 1begin 1order* 1item 1commit 1begin 1read 1commit 1audit";
+        assert_eq!(names(&steps(request, "")), "read!, order, item, commit after item!, audit!");
+        assert_eq!(names(&steps("1begin 1order* 1rollback 1commit", "")), "order");
     }
 
     #[test]
-    fn background_work_is_no_step_unless_it_has_the_key() {
-        let (steps, _) = aims("jobs/1 jobs/{key}", "jobs/2 jobs/{key} jobs/3", &["jobs"]);
-        assert_eq!(steps, ["jobs/{key}+0"]);
-        assert_eq!(aims("jobs/1", "jobs/2", &["jobs"]), (vec![], 0));
+    fn a_poller_adds_no_step_and_hides_no_commit() {
+        let request = "1begin 1order* 2begin 2claim 2commit 1commit 2claim*";
+        let found = steps(request, "2begin 2claim 2commit");
+        assert_eq!(names(&found), "order, commit after order!, claim!");
     }
 
     #[test]
-    fn a_name_that_changes_entirely_is_aimed_at_only_in_a_quiet_service() {
-        assert_eq!(aims("a/1", "b/2", &[]), (vec!["*/*+0".to_owned()], 0));
-        assert_eq!(aims("a/1", "b/2", &["jobs"]), (vec![], 1));
-        assert_eq!(aims("", "hourly/2", &[]), (vec![], 1));
+    fn the_shared_steps_are_kept_and_of_a_repeated_one_the_first_and_the_last() {
+        let requests = ["1a 1b 1b 1b 1b 1c", "1a 1b 1b 1b", "1b 1a 1b 1b 1b"];
+        let Steps { kept, repeated, occasional } = Steps::of(&requests.map(|it| steps(it, "")));
+        assert_eq!(
+            [names(&kept), names(&repeated), names(&occasional)],
+            ["b!, a!, b 3!", "b 2!", "b 4!, c!"]
+        );
     }
 }

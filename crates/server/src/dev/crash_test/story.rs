@@ -9,6 +9,8 @@ use super::request::Request;
 
 /// Of a longer story, the middle is left out.
 const LINES_MAX: usize = 20;
+/// Maximum number of lines in one retry.
+const RETRY_LINES_MAX: usize = 4;
 
 pub(super) fn tell(request: &Request<'_>, baseline: &Baseline) -> Vec<String> {
     let Request { rig, values, .. } = request;
@@ -32,6 +34,10 @@ fn of_exchange(one: &Exchange) -> String {
         (_, Some("lose-answer")) => "arrives, and its response is lost".to_owned(),
         (_, Some("steal")) => "another holder has taken the lease".to_owned(),
         (Some(heard), _) if heard.took_over => "takes the lease over".to_owned(),
+        (Some(heard), _) if heard.word == "too_late" => {
+            "too late: the clock has skipped past this call's deadline, so it changes nothing"
+                .to_owned()
+        }
         (Some(heard), _) => heard.word.replace('_', " "),
         (None, _) => "no response".to_owned(),
     };
@@ -57,12 +63,30 @@ fn of_call(name: &str, call: &Call) -> String {
     format!("{name}: {} {} {outcome}{lost}", call.write.method, call.write.path)
 }
 
+/// Puts lines that repeat in turn, as those of retries do, into one line.
+fn folded(mut rest: &[String]) -> Vec<String> {
+    let mut lines = Vec::new();
+    while let Some((first, after)) = rest.split_first() {
+        let repeats = (1..=RETRY_LINES_MAX).filter_map(|length| {
+            let round = rest.get(..length)?;
+            Some((round, rest.chunks(length).take_while(|next| *next == round).count()))
+        });
+        // Of rounds that cover equally many lines, the shortest.
+        let best = repeats
+            .filter(|(_, times)| *times > 1)
+            .rev()
+            .max_by_key(|(round, times)| round.len() * times);
+        let (line, after) = best.map_or((first.clone(), after), |(round, times)| {
+            (format!("{} ({times} times)", round.join("; ")), rest.split_at(round.len() * times).1)
+        });
+        lines.push(line);
+        rest = after;
+    }
+    lines
+}
+
 fn shortened(lines: Vec<String>) -> Vec<String> {
-    let once = |same: &[String]| match same {
-        [line, _, ..] => format!("{line} ({} times)", same.len()),
-        _ => same.concat(),
-    };
-    let mut lines: Vec<String> = lines.chunk_by(|one, next| one == next).map(once).collect();
+    let mut lines = folded(&lines);
     if lines.len() > LINES_MAX {
         let middle = LINES_MAX / 2..lines.len() + 1 - LINES_MAX / 2;
         let gap = format!("({} more steps)", middle.len());
@@ -79,6 +103,8 @@ mod tests {
     fn a_story_counts_its_repetitions_and_keeps_its_beginning_and_its_end() {
         let lines = ["a", "b", "b", "a"].map(str::to_owned).into();
         assert_eq!(shortened(lines), ["a", "b (2 times)", "a"]);
+        let retries = "a b c b c b c d d d d".split(' ').map(str::to_owned).collect();
+        assert_eq!(shortened(retries), ["a", "b; c (3 times)", "d (4 times)"]);
         let long = shortened((1..=50).map(|step| step.to_string()).collect());
         assert_eq!(long.len(), LINES_MAX);
         assert_eq!(

@@ -5,45 +5,98 @@ use std::convert::Infallible;
 use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep};
 
+use super::commits;
 use super::effects::Effects;
-use super::inject::{Injected, Injector};
+use super::inject::{Injected, Injector, Reach};
 use super::learn::Baseline;
 use super::plan::Trial;
 use super::request::Request;
 use super::rig::{POLL, Rig};
 use super::story;
-use super::values::Values;
 use super::verdict::{Observed, Outcome, is_owed, judge};
 
 const NOT_REACHED: &str = "the request did not reach this step. Each request must take the same \
                            steps: reset what changes them in --before";
 
 #[derive(Debug)]
-pub(super) struct Played {
+pub(super) enum Ending<'a> {
+    Played(Box<Played<'a>>),
+    /// The trial could not break its step. Has the text for the list of what is not covered.
+    NotCovered(String),
+}
+
+#[derive(Debug)]
+pub(super) struct Played<'a> {
     pub(super) outcome: Outcome,
-    pub(super) values: Values,
+    pub(super) request: Request<'a>,
     pub(super) story: Vec<String>,
+    pub(super) reach: Reach,
 }
 
 /// Fails if the service does not work even without a fault, so that no further trial can run.
-pub(super) async fn play(
-    rig: &Rig<'_>,
+pub(super) async fn play<'a>(
+    rig: &'a Rig<'a>,
     baseline: &Baseline,
     trial: &Trial,
-) -> anyhow::Result<Played> {
-    let played = play_once(rig, baseline, trial).await?;
-    if matches!(&played.outcome, Outcome::NotTested(why) if why == NOT_REACHED) {
-        // A stale connection in a pool may have ended the attempt before its step.
-        return play_once(rig, baseline, trial).await;
+) -> anyhow::Result<Ending<'a>> {
+    let step = if let Trial::AtStep { step, .. } = trial { Some(step) } else { None };
+    let gap =
+        |what| step.map(|step| Ending::NotCovered(format!("{} {step}, {what}", step.variable)));
+    let background =
+        gap("which is background work: add --recovery with the time that it needs to recover");
+    if step.is_some_and(|step| step.is_background) && rig.args.recovery.is_none() {
+        return background.context("the trial has no step");
     }
-    Ok(played)
+    let is_missed =
+        |it: &Played<'_>| matches!(&it.outcome, Outcome::NotTested(why) if why == NOT_REACHED);
+    let mut played = play_once(rig, baseline, trial).await?;
+    if is_missed(&played) {
+        // A stale connection in a pool may have ended the attempt before its step.
+        played = play_once(rig, baseline, trial).await?;
+    }
+    let not_covered = match played.reach {
+        Reach::Spared if !matches!(played.outcome, Outcome::Invalid(_)) => background,
+        _ if is_missed(&played) && !rig.has_own_lock() => gap("which two requests did not reach"),
+        _ => None,
+    };
+    Ok(not_covered.unwrap_or(Ending::Played(Box::new(played))))
 }
 
-async fn play_once(rig: &Rig<'_>, baseline: &Baseline, trial: &Trial) -> anyhow::Result<Played> {
+async fn play_once<'a>(
+    rig: &'a Rig<'a>,
+    baseline: &Baseline,
+    trial: &Trial,
+) -> anyhow::Result<Played<'a>> {
     warm_up(rig, baseline).await?;
     let request = Request::new(rig).await?;
-    let mut seen = Observed::default();
-    if let Err(error) = Box::pin(break_and_retry(&request, baseline, trial, &mut seen)).await {
+    let (mut seen, mut reach) = (Observed::default(), Reach::Reached);
+    let played = async {
+        let injected = Injector { rig, baseline, request: &request }.inject(trial).await?;
+        reach = injected.reach;
+        if rig.has_own_lock() {
+            retry_unless_locked(&request, baseline, injected, &mut seen).await?;
+        } else {
+            retry(&request, baseline, injected, &mut seen).await?;
+        }
+        ensure!(reach != Reach::Missed, NOT_REACHED);
+        Ok(())
+    };
+    let played = Box::pin(played).await;
+    let (outcome, story) = conclude(&request, baseline, seen, played).await;
+    Ok(Played { outcome, request, story, reach })
+}
+
+/// Counts once more, and judges. Returns the outcome and the story.
+pub(super) async fn conclude(
+    request: &Request<'_>,
+    baseline: &Baseline,
+    mut seen: Observed,
+    played: anyhow::Result<()>,
+) -> (Outcome, Vec<String>) {
+    let rig = request.rig;
+    if let Err(error) = played {
+        let is_missed = error.to_string() == NOT_REACHED;
+        let error = if is_missed { error } else { commits::explain(request, error) };
         seen.obstacle = Some(format!("{error:#}"));
         rig.heal();
         rig.is_cold.set(true);
@@ -57,20 +110,32 @@ async fn play_once(rig: &Rig<'_>, baseline: &Baseline, trial: &Trial) -> anyhow:
         }
     }
     (seen.answers, seen.awaits_operator) = (request.answers(), request.awaits_operator.get());
-    let outcome = judge(&baseline.expected, baseline.shape.bodies_vary, &seen);
-    Ok(Played { outcome, story: story::tell(&request, baseline), values: request.values })
+    (judge(&baseline.expected, &baseline.usual, &seen), story::tell(request, baseline))
 }
 
-async fn break_and_retry(
+/// The service's own lock expires in real time, so `late` waits once for the locks of all keys.
+async fn retry_unless_locked(
     request: &Request<'_>,
     baseline: &Baseline,
-    trial: &Trial,
+    injected: Injected,
+    seen: &mut Observed,
+) -> anyhow::Result<()> {
+    seen.is_locked = !request.retry_briefly(injected.is_done).await?;
+    if !seen.is_locked {
+        seen.when_done = Some(owed_effects(request, baseline).await?);
+        request.retry_briefly(false).await?;
+    }
+    Ok(())
+}
+
+async fn retry(
+    request: &Request<'_>,
+    baseline: &Baseline,
+    injected: Injected,
     seen: &mut Observed,
 ) -> anyhow::Result<()> {
     let rig = request.rig;
-    let Injected { is_done, is_reached } =
-        Injector { rig, baseline, request }.inject(trial).await?;
-    finish(request, baseline, is_done).await?;
+    finish(request, baseline, injected.is_done).await?;
     if !request.awaits_operator.get() {
         seen.when_done = Some(owed_effects(request, baseline).await?);
     }
@@ -80,7 +145,6 @@ async fn break_and_retry(
         rig.cluster.act_as_operator().await?;
         finish(request, baseline, true).await?;
     }
-    ensure!(is_reached, NOT_REACHED);
     Ok(())
 }
 
@@ -100,16 +164,21 @@ async fn skip_leases(request: &Request<'_>, baseline: &Baseline) -> anyhow::Resu
 }
 
 /// The effects of a finished request. Waits for those that it owes, which may come from a task.
-async fn owed_effects(request: &Request<'_>, baseline: &Baseline) -> anyhow::Result<Effects> {
+pub(super) async fn owed_effects(
+    request: &Request<'_>,
+    baseline: &Baseline,
+) -> anyhow::Result<Effects> {
     let deadline = Instant::now() + baseline.grace;
     let counted = async {
         loop {
-            let is_last = Instant::now() >= deadline || !is_owed(&request.answers());
+            let answers = request.answers();
+            let is_stray = answers.iter().any(|answer| baseline.usual.is_stray(answer));
+            let is_last = Instant::now() >= deadline || !is_owed(&answers) || is_stray;
             let effects = request.rig.effects(&request.values, &baseline.routes).await?;
             if is_last || effects.cover(&baseline.expected) {
                 return Ok(effects);
             }
-            request.rig.service.check()?;
+            request.rig.check()?;
             sleep(2 * POLL).await;
         }
     };
@@ -121,7 +190,7 @@ async fn owed_effects(request: &Request<'_>, baseline: &Baseline) -> anyhow::Res
 
 /// Sends a clean request to a cold service. A replay or an empty queue does not show that all of the
 /// service is up, and a pool may still have broken connections.
-async fn warm_up(rig: &Rig<'_>, baseline: &Baseline) -> anyhow::Result<()> {
+pub(super) async fn warm_up(rig: &Rig<'_>, baseline: &Baseline) -> anyhow::Result<()> {
     if !rig.service.is_running() {
         rig.cluster.end_leases().await?;
         rig.restart()?;

@@ -1,13 +1,13 @@
 //! The values of the placeholders, and how they enter a text, a URL and a shell command.
 
+use anyhow::ensure;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use uuid::Uuid;
 
 /// The variable through which a command gets `{before}`, so that its shell never parses that text.
-pub(super) const BEFORE_VARIABLE: &str = "CRASH_TEST_BEFORE";
+const BEFORE_VARIABLE: &str = "CRASH_TEST_BEFORE";
 const KEY: &str = "{key}";
 const NUMBER: &str = "{number}";
-const BEFORE: &str = "{before}";
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The values for one key.
@@ -56,33 +56,91 @@ impl Values {
 
     /// Fills a header or a body. `{before}` comes last, so that placeholders in it stay text.
     pub(super) fn text(&self, template: &str) -> String {
-        self.own(template).replace(BEFORE, &self.before)
+        self.fill(template, |_, line| self.before(line).to_owned())
     }
 
     pub(super) fn url(&self, template: &str) -> String {
-        self.own(template).replace(BEFORE, &utf8_percent_encode(&self.before, RESERVED).to_string())
+        self.fill(template, |_, line| utf8_percent_encode(self.before(line), RESERVED).to_string())
     }
 
-    /// Fills a shell command, which must run with [`BEFORE_VARIABLE`] set.
+    /// The whole of `{before}` is not encoded, because it may be several fields.
+    pub(super) fn form(&self, template: &str) -> String {
+        self.fill(template, |_, line| match line {
+            Some(_) => utf8_percent_encode(self.before(line), RESERVED).to_string(),
+            None => self.before.clone(),
+        })
+    }
+
+    /// Fills a shell command, which must run with [`Values::variables`] set.
     pub(super) fn command(&self, template: &str) -> String {
-        let template = self.own(template);
-        let mut parts = template.split(BEFORE);
-        let mut command = parts.next().unwrap_or_default().to_owned();
-        for part in parts {
-            command += &match open_quote(&command) {
-                Some('"') => format!("${{{BEFORE_VARIABLE}}}"),
-                Some(_) => format!("'\"${BEFORE_VARIABLE}\"'"),
-                None => format!("\"${BEFORE_VARIABLE}\""),
-            };
-            command += part;
+        self.fill(template, |command, line| {
+            let variable = variable(line);
+            match open_quote(command) {
+                Some('"') => format!("${{{variable}}}"),
+                Some(_) => format!("'\"${variable}\"'"),
+                None => format!("\"${variable}\""),
+            }
+        })
+    }
+
+    pub(super) fn variables(&self) -> impl Iterator<Item = (String, String)> {
+        let lines = (1..=9).take(self.before.lines().count()).map(Some);
+        lines.chain([None]).map(|line| (variable(line), self.before(line).to_owned()))
+    }
+
+    /// Fails if a template names a line that `--before` has not printed.
+    pub(super) fn check_lines(&self, template: &str) -> anyhow::Result<()> {
+        let (printed, mut rest) = (self.before.lines().count(), template);
+        while let Some((_, line, after)) = split_at_before(rest) {
+            let line = line.unwrap_or(0);
+            ensure!(
+                line <= printed,
+                "{{before.{line}}} has no value: --before printed {printed} line(s)"
+            );
+            rest = after;
         }
-        command
+        Ok(())
+    }
+
+    /// The output of `--before`, or one of its lines.
+    fn before(&self, line: Option<usize>) -> &str {
+        line.map_or(&self.before, |line| self.before.lines().nth(line - 1).unwrap_or_default())
+    }
+
+    /// `before` gets the text so far and the number of the line, and returns the replacement.
+    fn fill(&self, template: &str, before: impl Fn(&str, Option<usize>) -> String) -> String {
+        let template = self.own(template);
+        let (mut filled, mut rest) = (String::new(), template.as_str());
+        while let Some((text, line, after)) = split_at_before(rest) {
+            filled += text;
+            filled += &before(&filled, line);
+            rest = after;
+        }
+        filled + rest
     }
 
     /// Fills in the values that are made here, and need no quoting anywhere.
     fn own(&self, template: &str) -> String {
         self.unblank(template).replace("{attempt}", &self.attempt).replace("{port}", &self.port)
     }
+}
+
+/// Splits at the first `{before}` or `{before.N}`, and returns the N between the two parts.
+fn split_at_before(text: &str) -> Option<(&str, Option<usize>, &str)> {
+    text.match_indices("{before").find_map(|(at, opening)| {
+        let (head, rest) = (text.get(..at)?, text.get(at + opening.len()..)?);
+        match rest.as_bytes() {
+            [b'}', ..] => Some((head, None, rest.get(1..)?)),
+            [b'.', line @ b'1'..=b'9', b'}', ..] => {
+                Some((head, Some(usize::from(line - b'0')), rest.get(3..)?))
+            }
+            _ => None,
+        }
+    })
+}
+
+fn variable(line: Option<usize>) -> String {
+    line.map_or(BEFORE_VARIABLE.to_owned(), |line| format!("{BEFORE_VARIABLE}_{line}"))
 }
 
 /// Whether a name from [`Values::blank`] had the key or the number.
@@ -138,6 +196,20 @@ mod tests {
         assert_eq!(awkward().text(r#"{"a": {before}}"#), format!(r#"{{"a": {AWKWARD}}}"#));
         let values = Values { before: "@a/b?c&d".to_owned(), ..Values::fresh(80) };
         assert_eq!(values.url("http://h:{port}/{before}"), "http://h:80/%40a%2Fb%3Fc%26d");
+    }
+
+    #[test]
+    fn a_line_of_before_is_encoded_in_a_url_and_a_form() {
+        let values = Values { before: "a=b\r\nc+/ {before.1}".to_owned(), ..Values::fresh(80) };
+        let (template, encoded) =
+            ("{before.1} {before.2} {before.x}", "a%3Db c%2B%2F%20%7Bbefore.1%7D {before.x}");
+        assert_eq!(values.text(template), "a=b c+/ {before.1} {before.x}");
+        assert_eq!([values.url(template), values.form(template)], [encoded; 2]);
+        assert_eq!(values.form("{before}"), values.before);
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", &values.command("printf %s '{before.2}'")]).envs(values.variables());
+        assert_eq!(shell.output().unwrap().stdout, b"c+/ {before.1}");
+        assert!(values.check_lines(template).is_ok() && values.check_lines("{before.3}").is_err());
     }
 
     #[test]

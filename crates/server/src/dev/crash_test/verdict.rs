@@ -2,8 +2,10 @@
 
 use std::fmt;
 
+use super::amount::Amount;
 use super::effects::{Effects, Source};
-use super::http::Answer;
+use super::reply::{Answer, Reply};
+use super::usual::Usual;
 
 /// What a trial or a run amounts to. The worst of its trials decides a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +49,10 @@ pub(super) struct Observed {
     /// The effects after one more duplicate, or after the obstacle.
     pub(super) in_the_end: Effects,
     pub(super) awaits_operator: bool,
+    /// Whether the retries have ended early, because the service's own lock may refuse them.
+    pub(super) is_locked: bool,
+    /// What the last duplicate got after that lock should have expired, unless that was final.
+    pub(super) stuck_at: Option<Reply>,
     /// Why the trial did not go as planned.
     pub(super) obstacle: Option<String>,
 }
@@ -57,6 +63,8 @@ pub(super) enum Outcome {
     /// The caller got this 4xx, and nothing has happened.
     Refused(u16),
     AwaitsOperator,
+    /// The outcome is open until the service's own lock has expired.
+    Locked,
     /// Has at least one finding.
     Invalid(Vec<Finding>),
     NotTested(String),
@@ -67,17 +75,18 @@ impl Outcome {
         match self {
             Self::Survived | Self::Refused(_) | Self::AwaitsOperator => Verdict::Valid,
             Self::Invalid(_) => Verdict::Invalid,
-            Self::NotTested(_) => Verdict::NotTested,
+            Self::NotTested(_) | Self::Locked => Verdict::NotTested,
         }
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Finding {
-    Repeated { source: Source, count: u64, expected: u64 },
-    Missing { source: Source, count: u64, expected: u64 },
+    Repeated { source: Source, count: Amount, expected: Amount },
+    Missing { source: Source, count: Amount, expected: Amount },
     Denied { source: Source, status: u16 },
     Differing(Answer, Answer),
+    Stuck(Reply),
 }
 
 impl Finding {
@@ -87,6 +96,7 @@ impl Finding {
             Self::Missing { .. } => "missing",
             Self::Denied { .. } => "denied",
             Self::Differing(..) => "differing",
+            Self::Stuck(_) => "stuck",
         }
     }
 }
@@ -106,17 +116,20 @@ impl fmt::Display for Finding {
             Self::Differing(one, other) => {
                 write!(f, "one key got two responses: {one}, and {other}")
             }
+            Self::Stuck(reply) => {
+                write!(f, "the key is stuck: after --own-lock, it still gets {reply}")
+            }
         }
     }
 }
 
 /// Judges a trial by the effects of a request without a fault.
-pub(super) fn judge(expected: &Effects, bodies_vary: bool, seen: &Observed) -> Outcome {
+pub(super) fn judge(expected: &Effects, usual: &Usual, seen: &Observed) -> Outcome {
     let Observed { answers, in_the_end, .. } = seen;
-    let unauthorized = answers.iter().find(|answer| [401, 403].contains(&answer.status));
-    let refusal = answers.iter().map(|answer| answer.status).find(|status| *status >= 400);
+    let logged_out = answers.iter().find(|it| it.is_unauthorized() || usual.is_stray(it));
+    let refusal = answers.iter().find(|answer| !answer.is_success()).map(|answer| answer.status);
     let mut findings = repeats(expected, in_the_end);
-    if unauthorized.is_none() && !seen.awaits_operator {
+    if logged_out.is_none() && !seen.awaits_operator {
         if let Some(when_done) = seen.when_done.as_ref().filter(|_| is_owed(answers)) {
             findings.extend(expected.0.iter().filter_map(|(source, &expected)| {
                 let count = when_done.of(source).min(in_the_end.of(source));
@@ -125,22 +138,28 @@ pub(super) fn judge(expected: &Effects, bodies_vary: bool, seen: &Observed) -> O
             }));
         }
         if let Some(status) = refusal {
-            let source = expected.0.keys().find(|source| in_the_end.of(source) > 0);
+            let source = expected.0.keys().find(|source| !in_the_end.of(source).is_zero());
             findings
                 .extend(source.map(|source| Finding::Denied { source: source.clone(), status }));
         }
-        findings.extend(difference(answers, bodies_vary));
+        findings.extend(difference(answers, usual));
+        findings.extend(seen.stuck_at.clone().map(Finding::Stuck));
     }
     if !findings.is_empty() {
         return Outcome::Invalid(findings);
     }
-    let unauthorized = unauthorized.map(|answer| {
-        format!("a retry got {answer}. Use a credential that survives a restart of the service")
+    let logged_out = logged_out.map(|answer| {
+        let unlike =
+            if answer.is_unauthorized() { "" } else { ", where no clean request was sent" };
+        format!(
+            "a retry got {answer}{unlike}. Use a credential that survives a restart of the service"
+        )
     });
-    let doubt = unauthorized.or(seen.obstacle.clone()).or(unknown_write(expected, in_the_end));
+    let doubt = logged_out.or(seen.obstacle.clone()).or(unknown_write(expected, in_the_end));
     match (doubt, refusal) {
         (Some(why), _) => Outcome::NotTested(why),
         (None, _) if seen.awaits_operator => Outcome::AwaitsOperator,
+        (None, _) if seen.is_locked => Outcome::Locked,
         (None, Some(status)) => Outcome::Refused(status),
         (None, None) => Outcome::Survived,
     }
@@ -158,11 +177,11 @@ pub(super) fn judge_late(expected: &Effects, effects: &Effects) -> Option<Outcom
 /// Whether a finished request must have had its effects: the caller saw a success, or the message
 /// was acknowledged.
 pub(super) fn is_owed(answers: &[Answer]) -> bool {
-    answers.is_empty() || answers.iter().any(|answer| answer.status < 400)
+    answers.is_empty() || answers.iter().any(Answer::is_success)
 }
 
 fn repeats(expected: &Effects, effects: &Effects) -> Vec<Finding> {
-    let repeat = |(source, &expected): (&Source, &u64)| {
+    let repeat = |(source, &expected): (&Source, &Amount)| {
         let (count, source) = (effects.of(source), source.clone());
         (count > expected).then_some(Finding::Repeated { source, count, expected })
     };
@@ -170,13 +189,9 @@ fn repeats(expected: &Effects, effects: &Effects) -> Vec<Finding> {
 }
 
 /// Two final responses that differ.
-pub(super) fn difference(answers: &[Answer], bodies_vary: bool) -> Option<Finding> {
-    let differ = |one: &Answer, other: &Answer| {
-        let bodies = one.body.as_ref().zip(other.body.as_ref()).filter(|_| !bodies_vary);
-        one.status != other.status || bodies.is_some_and(|(one, other)| one != other)
-    };
+fn difference(answers: &[Answer], usual: &Usual) -> Option<Finding> {
     answers.iter().find_map(|one| {
-        let other = answers.iter().find(|other| differ(one, other))?;
+        let other = answers.iter().find(|other| usual.differ(one, other))?;
         Some(Finding::Differing(one.clone(), other.clone()))
     })
 }
@@ -197,7 +212,7 @@ mod tests {
     use super::*;
 
     fn effects(counts: [u64; 2]) -> Effects {
-        Effects((1..).map(Source::Count).zip(counts).collect())
+        Effects((1..).map(Source::Count).zip(counts.map(Amount::from)).collect())
     }
 
     fn seen(
@@ -205,8 +220,11 @@ mod tests {
         when_done: [u64; 2],
         in_the_end: [u64; 2],
     ) -> Observed {
-        let answer =
-            |&(status, body): &(u16, &'static str)| Answer { status, body: Some(body.into()) };
+        let answer = |&(status, body): &(u16, &'static str)| Answer {
+            status,
+            body: Some(body.into()),
+            ..Answer::default()
+        };
         Observed {
             answers: answers.iter().map(answer).collect(),
             when_done: Some(effects(when_done)),
@@ -217,7 +235,7 @@ mod tests {
 
     /// The kinds of the findings, or else the outcome. A clean request has the effects [1, 2].
     fn judged(seen: &Observed) -> String {
-        match judge(&effects([1, 2]), false, seen) {
+        match judge(&effects([1, 2]), &Usual::default(), seen) {
             Outcome::Invalid(all) => all.iter().map(Finding::kind).collect::<Vec<_>>().join(" "),
             Outcome::NotTested(_) => "not tested".to_owned(),
             valid => format!("{valid:?}"),
@@ -247,12 +265,13 @@ mod tests {
     #[test]
     fn bodies_are_compared_only_if_they_are_stable_and_known() {
         let mut other_body = seen(&[CREATED, (201, "2")], [1, 2], [1, 2]);
+        let varying = Usual::new(&[], &other_body.answers);
         assert_eq!(judged(&other_body), "differing");
-        assert_eq!(judge(&effects([1, 2]), true, &other_body), Outcome::Survived);
+        assert_eq!(judge(&effects([1, 2]), &varying, &other_body), Outcome::Survived);
         other_body.answers[1].body = None;
         assert_eq!(judged(&other_body), "Survived");
         let other_status = seen(&[CREATED, (200, "1")], [1, 2], [1, 2]);
-        assert_eq!(judge(&effects([1, 2]), true, &other_status).verdict(), Verdict::Invalid);
+        assert_eq!(judge(&effects([1, 2]), &varying, &other_status).verdict(), Verdict::Invalid);
     }
 
     #[test]
@@ -271,10 +290,32 @@ mod tests {
     }
 
     #[test]
+    fn a_response_that_means_done_is_a_success_and_owes_every_effect() {
+        for (counts, outcome) in
+            [([1, 2], "Survived"), ([1, 0], "missing"), ([0, 0], "missing missing")]
+        {
+            let mut done = seen(&[(409, "exists")], counts, counts);
+            done.answers[0].means_done = true;
+            assert_eq!(judged(&done), outcome);
+        }
+    }
+
+    #[test]
+    fn a_locked_key_is_open_until_it_is_stuck() {
+        let unanswered = |counts| Observed { when_done: None, ..seen(&[], counts, counts) };
+        assert_eq!(judged(&Observed { is_locked: true, ..unanswered([0, 0]) }), "Locked");
+        assert_eq!(judged(&Observed { is_locked: true, ..unanswered([2, 0]) }), "repeated");
+        assert_eq!(
+            judged(&Observed { stuck_at: Some(Reply::None), ..unanswered([1, 2]) }),
+            "stuck"
+        );
+    }
+
+    #[test]
     fn an_unknown_write_or_a_late_repeat_is_never_valid() {
         let (expected, mut refunded) = (effects([1, 2]), seen(&[CREATED], [1, 2], [1, 2]));
         let refund = Source::Api("PAY".to_owned(), Route::of(&post("/refunds"), &[]));
-        refunded.in_the_end.0.insert(refund, 1);
+        refunded.in_the_end.0.insert(refund, 1.into());
         assert_eq!(judged(&refunded), "not tested");
         let late = |effects| judge_late(&expected, &effects).map(|outcome| outcome.verdict());
         assert_eq!(late(refunded.in_the_end), Some(Verdict::NotTested));

@@ -41,7 +41,7 @@ impl Provider {
 
     pub(super) async fn write(&self, request: Request<Bytes>) -> (Response<Bytes>, Handled) {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-        let key = request.headers().get(IDEMPOTENCY_KEY).map(|key| (method, path, key.clone()));
+        let key = idempotency_key(&request).map(|key| (method, path, key.clone()));
         let parameters = Parameters::of(&request);
         let mut stored = self.stored.lock().await;
         match key.as_ref().and_then(|key| stored.get(key)) {
@@ -86,6 +86,11 @@ impl Provider {
         response.headers_mut().remove(CONNECTION);
         response
     }
+}
+
+/// `X-Request-Id` is no such key: providers log it, and act again.
+pub(super) fn idempotency_key(request: &Request<Bytes>) -> Option<&HeaderValue> {
+    request.headers().get(IDEMPOTENCY_KEY).or_else(|| request.headers().get("paypal-request-id"))
 }
 
 pub(super) fn error(status: StatusCode, kind: &str, message: &str) -> Response<Bytes> {

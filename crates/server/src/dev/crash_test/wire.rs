@@ -1,0 +1,172 @@
+//! Decodes the statements on one connection to PostgreSQL, MySQL, MongoDB or Redis.
+//!
+//! The decoder only reads along: the relay forwards all bytes unchanged. It uses nothing but `std`,
+//! because `tests/fuzz` also compiles it.
+
+mod bson;
+mod frames;
+mod mongo;
+mod mysql;
+mod postgres;
+mod prepared;
+mod redis;
+mod sql;
+#[cfg(test)]
+mod tests;
+mod tokens;
+
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+
+/// How much of a message is read, in bytes. The rest is skipped.
+const KEPT: usize = 256 * 1024;
+/// Maximum length of a verb or a table in a statement's name, in bytes.
+const NAME_MAX: usize = 80;
+
+/// Returns the number of the test's key that occurs in some bytes.
+pub(crate) type FindKey<'a> = &'a dyn Fn(&[u8]) -> Option<usize>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Statement {
+    pub(crate) kind: Kind,
+    /// The verb and the table, as in `insert orders`.
+    pub(crate) name: String,
+    /// A hash of the text without its literals.
+    pub(crate) shape: u64,
+    /// What [`FindKey`] has found in the text or the parameters.
+    pub(crate) key: Option<usize>,
+    pub(crate) is_in_transaction: bool,
+    /// MongoDB's transactions belong to a session, which may change its connection.
+    pub(crate) session: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Also a statement that changes only the connection, such as `SET`.
+    Read,
+    /// Also a statement that is not known to be a read.
+    Write,
+    Begin,
+    Commit,
+    Rollback,
+    /// MySQL's `SET autocommit`, unless it commits.
+    Autocommit(bool),
+}
+
+impl Statement {
+    /// The shape is that of the name.
+    fn new(kind: Kind, verb: &[u8], table: &[u8]) -> Self {
+        let short = |word: &[u8]| {
+            String::from_utf8_lossy(word.get(..NAME_MAX).unwrap_or(word)).into_owned()
+        };
+        let name = format!("{} {}", short(verb), short(table)).trim_end().to_owned();
+        Self { kind, shape: hash(&name), name, key: None, is_in_transaction: false, session: None }
+    }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Whether a word is in a list that whitespace separates.
+fn is_among(list: &str, word: &[u8]) -> bool {
+    list.split_ascii_whitespace().any(|listed| listed.as_bytes().eq_ignore_ascii_case(word))
+}
+
+/// The bytes are encrypted, compressed, or of another protocol.
+#[derive(Debug)]
+struct Undecodable;
+
+#[derive(Debug, Default)]
+pub(crate) struct Wire {
+    protocol: Protocol,
+    /// The first bytes of the client, until they show the protocol.
+    first: Vec<u8>,
+    has_begun: bool,
+    /// Whether autocommit is off, so that each statement is in a transaction.
+    is_manual: bool,
+}
+
+#[derive(Debug, Default)]
+enum Protocol {
+    #[default]
+    Undecided,
+    Postgres(postgres::Postgres),
+    Mysql(mysql::Mysql),
+    Mongo(mongo::Mongo),
+    Redis(redis::Redis),
+    Other,
+}
+
+impl Wire {
+    /// Reads bytes of the client. Returns the statements that end in them.
+    pub(crate) fn request(&mut self, bytes: &[u8], find_key: FindKey<'_>) -> Vec<Statement> {
+        let mut found = Vec::new();
+        let decoded = match &mut self.protocol {
+            Protocol::Undecided => {
+                self.first.extend(bytes);
+                let Some(protocol) = Protocol::of_client(&self.first) else { return found };
+                self.protocol = protocol;
+                let first = std::mem::take(&mut self.first);
+                return self.request(&first, find_key);
+            }
+            Protocol::Postgres(it) => it.request(bytes, find_key, &mut found),
+            Protocol::Mysql(it) => it.request(bytes, find_key, &mut found),
+            Protocol::Mongo(it) => it.request(bytes, find_key, &mut found),
+            Protocol::Redis(it) => it.request(bytes, find_key, &mut found),
+            Protocol::Other => Ok(()),
+        };
+        if decoded.is_err() {
+            self.protocol = Protocol::Other;
+        }
+        found.iter_mut().for_each(|statement| self.follow_transaction(statement));
+        found
+    }
+
+    /// Reads bytes of the server.
+    pub(crate) fn response(&mut self, bytes: &[u8]) {
+        // Of these protocols, only MySQL's begins with the server.
+        if matches!(self.protocol, Protocol::Undecided) && !bytes.is_empty() {
+            self.protocol = Protocol::Mysql(mysql::Mysql::default());
+        }
+        if let Protocol::Mysql(mysql) = &mut self.protocol
+            && mysql.response(bytes).is_err()
+        {
+            self.protocol = Protocol::Other;
+        }
+    }
+
+    /// Whether the decoder has given up on this connection.
+    pub(crate) fn is_undecodable(&self) -> bool {
+        matches!(self.protocol, Protocol::Other)
+    }
+
+    fn follow_transaction(&mut self, statement: &mut Statement) {
+        statement.is_in_transaction |= self.has_begun || self.is_manual;
+        if let Kind::Autocommit(is_on) = statement.kind {
+            if is_on && self.is_manual {
+                statement.kind = Kind::Commit;
+            }
+            self.is_manual = !is_on;
+        }
+        match statement.kind {
+            Kind::Begin => self.has_begun = true,
+            Kind::Commit | Kind::Rollback => self.has_begun = false,
+            Kind::Read | Kind::Write | Kind::Autocommit(_) => {}
+        }
+    }
+}
+
+impl Protocol {
+    /// None if more bytes are needed.
+    fn of_client(first: &[u8]) -> Option<Self> {
+        Some(match first {
+            [b'*', b'1'..=b'9', ..] => Self::Redis(redis::Redis::default()),
+            _ if postgres::is_start(first) => Self::Postgres(postgres::Postgres::default()),
+            _ if mongo::is_start(first) => Self::Mongo(mongo::Mongo::default()),
+            _ if first.len() < mongo::HEADER => return None,
+            _ => Self::Other,
+        })
+    }
+}
