@@ -13,6 +13,9 @@ import tenure.internal.Overdue.Step;
 
 /** Applies {@link Overdue} to the requests in flight, which share one timer. */
 final class OverdueWatch {
+  /** Until a JVM has had its first response, it loads classes, and more probes only slow it. */
+  private static final int COLD_ASKS = 2;
+
   private final Overdue rules = new Overdue();
   private final Map<Pending, Http.Flight> flights = new IdentityHashMap<>();
   private final Dialer dialer;
@@ -20,6 +23,7 @@ final class OverdueWatch {
   private final Threads threads;
   private Threads.Timer timer = Threads.Timer.NONE;
   private long sweepAt = Long.MAX_VALUE;
+  private long coldAsks;
 
   OverdueWatch(Dialer dialer, Route route, Threads threads) {
     this.dialer = dialer;
@@ -114,7 +118,8 @@ final class OverdueWatch {
     if (step == Step.ASK_AND_PROBE) {
       threads.send(() -> dialer.probe(address));
     }
-    if (step == Step.ASK_AND_PROBE || step == Step.ASK) {
+    boolean asks = step == Step.ASK_AND_PROBE || step == Step.ASK;
+    if (asks && (Http.isWarm || coldAsks++ < COLD_ASKS)) {
       threads.send(() -> askOtherThan(address, step == Step.ASK_AND_PROBE));
     }
     return step == Step.LEAVE;
