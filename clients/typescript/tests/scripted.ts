@@ -97,6 +97,10 @@ export class Node {
     if (path === "/v1/cluster") {
       return this.#carryOut(this.hello(), signal);
     }
+    // A client asks this whenever a response is overdue, as on a busy machine.
+    if (path === "/livez" && this.steps.length === 0 && !(path in this.answers)) {
+      return new Response();
+    }
     const read = (body === undefined ? {} : JSON.parse(body)) as Record<string, unknown>;
     if (path === "/v1/batch" && this.splitsBatches && this.steps.length === 0) {
       return this.#split(url, read["commands"] as Record<string, object>[], init);

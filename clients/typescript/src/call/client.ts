@@ -15,12 +15,11 @@ import {
 } from "../value/errors.js";
 import type { Body } from "../value/reading.js";
 import type { Cluster, LaneName, Limits } from "./cluster.js";
-import { SILENT } from "./http.js";
 import type { Lane, Send, Sent } from "./lanes.js";
 import { denialIn, denied } from "./outage.js";
 import type { Turn } from "./rotation.js";
 import type { Address } from "./route.js";
-import { type Answered, type Failed, LATE, isGatewayLimit } from "./send.js";
+import { type Answered, type Failed, LATE, OLD_LEADER, SILENT, isGatewayLimit } from "./send.js";
 import { attend, sleep } from "./timers.js";
 import type { Trace } from "./trace.js";
 
@@ -271,6 +270,10 @@ class Delivery implements Send {
     }
   }
 
+  get isUnrepeatable(): boolean {
+    return this.#call.repeat === "nameless";
+  }
+
   get #waitLeftMs(): number {
     return Math.max(0, this.#waitsUntil - performance.now());
   }
@@ -421,7 +424,12 @@ class Delivery implements Send {
   async #moveOn(address: Address, failed: Failed): Promise<void> {
     const { http, route } = this.#cluster;
     this.#unsettled ||= failed.sent && this.#call.repeat !== "read";
-    if (!failed.sent) {
+    if (failed.why === OLD_LEADER) {
+      // The route has left the old leader, and this node may be the new one.
+      this.#note(address, failed.why);
+      return;
+    }
+    if (!failed.sent || failed.why === SILENT) {
       this.#cluster.near?.leave(address);
     }
     if (failed.why.includes(SILENT)) {

@@ -8,7 +8,8 @@
 import { asBody } from "../value/reading.js";
 import { explain } from "./failures.js";
 import type { Address } from "./route.js";
-import { dial } from "./sockets.js";
+import { dial, lookupBy } from "./sockets.js";
+import type { Chooser } from "./transport.js";
 
 const MAGIC = "tenure\r\n";
 /** Most bytes of a handshake. */
@@ -78,6 +79,7 @@ export interface HandshakeSettings {
   /** PEM certificates to trust instead of the system's. */
   readonly ca: string | undefined;
   readonly budgetMs: number;
+  readonly chooser: Chooser;
 }
 
 /** Sends the handshake to an RPC port. Where the platform has no sockets, it is not asked. */
@@ -85,7 +87,7 @@ export async function shakeHands(
   address: Address,
   settings: HandshakeSettings,
 ): Promise<Handshake> {
-  const socket = dial(address, settings.ca);
+  const socket = dial(address, settings.ca, { lookup: lookupBy(settings.chooser) });
   if (socket === undefined) {
     return { why: `it does not speak HTTP: ${ADVICE}` };
   }

@@ -13,8 +13,10 @@ import type { Secrets } from "./credential.js";
 import { explain, isNoHttp, isUnsent } from "./failures.js";
 import { ADVICE, type Handshake, NEEDS_TLS, shakeHands } from "./handshake.js";
 import { Probes } from "./liveness.js";
+import { Monitor, Watch } from "./monitor.js";
+import type { Peer } from "./overdue.js";
 import type { Address, Route } from "./route.js";
-import { type Answered, type Failed, LATE } from "./send.js";
+import { type Answered, type Failed, LATE, SILENT } from "./send.js";
 import { inBackground, within } from "./timers.js";
 import type { Flight, Request, Response, Transport } from "./transport.js";
 
@@ -22,7 +24,6 @@ import type { Flight, Request, Response, Transport } from "./transport.js";
 const KNOWN_MS = 15_000;
 /** A request that may take longer than this has its node probed, as one that waits has. */
 const SILENCE_MS = 10_000;
-export const SILENT = "the node is silent";
 const OTHER_CLUSTER =
   "the node belongs to another cluster than this client: if that is intended, as after a restart " +
   "of `tenure dev`, make a new client or restart this program; else check endpoints and clusterId";
@@ -32,6 +33,7 @@ export interface HttpSettings {
   readonly dialTimeoutMs: number;
   readonly secrets: Secrets;
   readonly silenceMs?: number;
+  readonly hasRegion?: boolean;
 }
 
 /** The requests of a client to the nodes of its cluster. */
@@ -39,6 +41,9 @@ export class Http {
   readonly probes: Probes;
   readonly #route: Route;
   readonly #settings: HttpSettings;
+  readonly #monitor: Monitor;
+  /** The shared request for its cluster that is on its way to each address. */
+  readonly #hellos = new Map<Address, Watch>();
   readonly #knownUntil = new Map<Address, number>();
   /** Questions about a node that are on their way. All who have the same one share its answer. */
   readonly #questions = new Map<string, Promise<unknown>>();
@@ -50,10 +55,12 @@ export class Http {
       dialTimeoutMs: settings.dialTimeoutMs,
       silenceMs: settings.silenceMs ?? SILENCE_MS,
       get: this.#get.bind(this),
-      introduce: async (endpoint) => {
-        const dialled = await this.shakeHands(endpoint, settings.dialTimeoutMs);
-        return "http" in dialled && route.introduce(endpoint, dialled.http);
-      },
+      introduce: this.#introduce.bind(this),
+    });
+    this.#monitor = new Monitor(route, {
+      hasRegion: settings.hasRegion ?? false,
+      ask: this.#ask.bind(this),
+      dropIdle: (address) => settings.transport.dropIdle?.(address),
     });
   }
 
@@ -64,7 +71,12 @@ export class Http {
 
   /** Asks a node for its cluster. Undefined if it may be sent requests, else why not. */
   async meet(address: Address, budgetMs: number): Promise<Answered | Failed | undefined> {
-    return within(this.#identify(address), budgetMs, LATE);
+    const identified = this.#identify(address);
+    const hello = this.#hellos.get(address);
+    if (hello !== undefined) {
+      this.#monitor.add(hello);
+    }
+    return within(identified, budgetMs, LATE);
   }
 
   /** No call waits for this: behind a gateway, the leader's own address may drop all packets. */
@@ -85,16 +97,43 @@ export class Http {
   }
 
   #identify(address: Address): Promise<Answered | Failed | undefined> {
-    return this.#shared(`meet ${address}`, async () => {
-      const answer = await this.#get(address, "/v1/cluster", this.#settings.dialTimeoutMs);
-      const obstacle =
-        answer.kind === "failed" ? { ...answer, sent: false } : check(answer, this.#route);
-      if (obstacle === undefined) {
-        this.#route.hasResponded = true;
-        this.#knownUntil.set(address, performance.now() + KNOWN_MS);
-      }
-      return obstacle;
+    return this.#shared(`meet ${address}`, () => {
+      const watch = new Watch(this.#monitor, address, "probe");
+      this.#hellos.set(address, watch);
+      return this.#greet(watch);
     });
+  }
+
+  async #greet(watch: Watch, ip = ""): Promise<Answered | Failed | undefined> {
+    const { address } = watch;
+    const answer = await this.#getOnce(watch, "/v1/cluster", this.#settings.dialTimeoutMs, ip);
+    if (answer.kind === "failed") {
+      return { ...answer, sent: false };
+    }
+    const obstacle = check(answer, this.#route);
+    if (obstacle === undefined) {
+      this.#route.hasResponded = true;
+      this.#knownUntil.set(address, performance.now() + KNOWN_MS);
+      this.#monitor.met(watch, answer.leader);
+    }
+    return obstacle;
+  }
+
+  /** A question while a response is overdue. Another cluster's leader must not count as a change. */
+  async #ask({ address, ip }: Peer): Promise<void> {
+    if (this.knows(address)) {
+      await this.#get(address, "/livez", 2 * this.#settings.dialTimeoutMs, ip);
+      return;
+    }
+    const obstacle = await this.#greet(new Watch(this.#monitor, address, "probe"), ip);
+    if (obstacle?.kind === "failed" && obstacle.isNoHttp && this.#route.mayBeRpc(address)) {
+      await this.#introduce(address);
+    }
+  }
+
+  async #introduce(endpoint: Address): Promise<boolean> {
+    const dialled = await this.shakeHands(endpoint, this.#settings.dialTimeoutMs);
+    return "http" in dialled && this.#route.introduce(endpoint, dialled.http);
   }
 
   /** Asks a node whether it is alive. */
@@ -107,8 +146,9 @@ export class Http {
   async shakeHands(address: Address, budgetMs: number): Promise<Handshake> {
     const { dialTimeoutMs, secrets } = this.#settings;
     const { ca, credential } = secrets.current;
+    const chooser = new Watch(this.#monitor, address, "probe");
     const handshake = this.#shared(`handshake ${address}`, () =>
-      shakeHands(address, { ca, credential, budgetMs: dialTimeoutMs }),
+      shakeHands(address, { ca, credential, budgetMs: dialTimeoutMs, chooser }),
     );
     return within(handshake, budgetMs, LATE);
   }
@@ -120,53 +160,97 @@ export class Http {
     budgetMs: number,
     waits = false,
   ): Flight<Answered | Failed> {
-    const flight = this.#settings.transport(
-      address,
-      request,
-      this.#settings.secrets.current.credential,
-    );
-    let cancelled: Error | undefined;
-    const cancel = (why: Error) => {
-      flight.cancel((cancelled = why));
-    };
+    const kind = waits ? "waiting" : request.isUnrepeatable ? "unrepeatable" : "repeatable";
+    const watch = new Watch(this.#monitor, address, kind);
     const isLong = waits || budgetMs > (this.#settings.silenceMs ?? SILENCE_MS);
-    const watch = isLong
+    const flight = this.#exchange(watch, request, isLong);
+    this.#monitor.add(watch);
+    return flight;
+  }
+
+  #exchange(watch: Watch, request: Request, isLong: boolean): Flight<Answered | Failed> {
+    const { address } = watch;
+    const { credential } = this.#settings.secrets.current;
+    const flight = this.#settings.transport(address, request, credential, watch);
+    if (!watch.isSent) {
+      // Opening the first TLS socket blocks for a while, which is not the node's delay.
+      watch.since = this.#monitor.now();
+    }
+    let cancelled: Error | undefined;
+    const cancel = (watch.cancel = (why: Error) => {
+      flight.cancel((cancelled = why));
+    });
+    const probing = isLong
       ? this.probes.watch(address, () => {
           cancel(new Error(SILENT));
         })
       : undefined;
     const answer = flight.answer.then(
       (response) => {
-        watch?.cancel();
+        probing?.cancel();
+        this.#end(watch);
         if (this.#knownUntil.has(address)) {
           this.#knownUntil.set(address, performance.now() + KNOWN_MS);
         }
-        const leader = response.headers.get("x-tenure-leader");
-        if (leader) {
-          this.probes.noteLeader(address, leader);
-          this.#probeLeader(leader);
+        const event = answered(response);
+        if (watch.kind !== "probe") {
+          this.#monitor.responded(watch, event.leader);
         }
-        return answered(response);
+        if (event.leader !== undefined) {
+          this.probes.noteLeader(address, event.leader);
+          this.#probeLeader(event.leader);
+        }
+        return event;
       },
       (error: unknown): Failed => {
-        watch?.cancel();
-        this.#knownUntil.delete(address);
+        probing?.cancel();
+        this.#end(watch);
+        // The failure of one address says nothing about the others of its name.
+        if (!request.ip) {
+          this.#knownUntil.delete(address);
+        }
+        const speaksNoHttp = cancelled === undefined && isNoHttp(error);
+        // The handshake of an RPC port follows, and must go to the same address.
+        if (!speaksNoHttp) {
+          this.#monitor.demote(watch);
+        }
         return {
           kind: "failed",
-          sent: cancelled !== undefined || !isUnsent(error),
+          sent: watch.isSent && (cancelled !== undefined || !isUnsent(error)),
           why: explain(cancelled ?? error),
-          isNoHttp: cancelled === undefined && isNoHttp(error),
+          isNoHttp: speaksNoHttp,
         };
       },
     );
     return { answer, cancel };
   }
 
-  async #get(address: Address, path: string, budgetMs: number): Promise<Answered | Failed> {
-    const flight = this.send(address, { method: "GET", path }, 0);
+  #end(watch: Watch): void {
+    this.#monitor.remove(watch);
+    if (watch.kind === "probe" && this.#hellos.get(watch.address) === watch) {
+      this.#hellos.delete(watch.address);
+    }
+  }
+
+  async #get(
+    address: Address,
+    path: string,
+    budgetMs: number,
+    ip = "",
+  ): Promise<Answered | Failed> {
+    const [watch, isOurs] = [new Watch(this.#monitor, address, "probe"), this.knows(address)];
+    const answer = await this.#getOnce(watch, path, budgetMs, ip);
+    if (isOurs && answer.kind === "answered") {
+      this.#monitor.responded(watch, answer.leader);
+    }
+    return answer;
+  }
+
+  async #getOnce(watch: Watch, path: string, ms: number, ip: string): Promise<Answered | Failed> {
+    const flight = this.#exchange(watch, { method: "GET", path, ip }, false);
     const timer = inBackground(() => {
       flight.cancel(new Error("timed out"));
-    }, budgetMs);
+    }, ms);
     const answer = await flight.answer;
     timer.cancel();
     return answer;

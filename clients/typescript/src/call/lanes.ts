@@ -49,6 +49,8 @@ export interface Send {
   readonly lingers: boolean;
   /** Whether the node may hold the send until the record changes. */
   readonly waits?: boolean;
+  /** Whether the send has neither an attempt nor a token that would make it safe to repeat. */
+  readonly isUnrepeatable?: boolean;
   readonly trace?: Trace | undefined;
   /** Makes the body, just before it is sent. What it throws, the send throws. */
   encode(): string | undefined;
@@ -354,14 +356,16 @@ export class Lane {
     }
     const isLookup = first.path === LOOKUP_PATH;
     const isBatch = isLookup || tickets.length > 1;
-    const request = isBatch
-      ? {
-          method: "POST",
-          path: isLookup ? LOOKUP_PATH : "/v1/batch",
-          body: `{"commands":[${commands}]}`,
-          trace,
-        }
-      : { method: first.method, path: first.path, body, trace };
+    const request = {
+      method: isBatch ? "POST" : first.method,
+      path: isBatch && !isLookup ? "/v1/batch" : first.path,
+      body: isBatch ? `{"commands":[${commands}]}` : body,
+      trace,
+      // A lookup needs no leader, and has a short limit of its own.
+      isUnrepeatable: isLookup || first.isUnrepeatable === true,
+      // Acquires share no lane with other commands.
+      onlyAcquires: first.path.startsWith("/v1/acquire"),
+    };
     const sentAt = now();
     const flight = this.#http.send(address, request, longestMs, first.waits);
     const trip = { flight, address, sentAt, wanted: tickets.length };

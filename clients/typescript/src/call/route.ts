@@ -209,6 +209,22 @@ export class Route {
     this.#next = this.#endpoints.indexOf(endpoint);
   }
 
+  /** Leaves a node for an address that has responded, if that is the address of an endpoint. */
+  turnTo(responder: Address, left: Address | undefined): void {
+    const place = this.#endpoints.findIndex((endpoint) => this.httpOf(endpoint) === responder);
+    if (left !== undefined) {
+      this.leave(left);
+    }
+    this.#next = place < 0 ? this.#next : place;
+    this.revision += 1;
+  }
+
+  /** Leaves the leader of this name. `responder` has named its successor, and so needs no pause. */
+  replaceLeader(name: string, responder: Address): void {
+    this.#restsUntil.delete(responder);
+    this.turnTo(responder, this.#named(name));
+  }
+
   /**
    * Whether a node is of the right cluster. If none is configured, the first one that is reached
    * is. A restore makes a new incarnation of a later generation, such as "2-9f2c04e1". The client

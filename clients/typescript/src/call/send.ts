@@ -27,6 +27,10 @@ export interface Failed {
 /** A request whose time was over before it was sent. */
 export const LATE: Failed = { kind: "failed", sent: false, why: "timed out" };
 
+/** Why a request has left its node. */
+export const SILENT = "the node is silent";
+export const OLD_LEADER = "the leader has changed";
+
 /** Whether a gateway has refused the request for its size. No node has seen it then. */
 export function isGatewayLimit(event: Answered | Failed): boolean {
   return event.kind === "answered" && event.status === 413 && event.body["outcome"] === undefined;

@@ -3,18 +3,19 @@
  * the CPU, and `fetch` cannot be given a CA.
  */
 
-import type { Socket } from "node:net";
+import type { LookupFunction, Socket } from "node:net";
 
 import { builtin } from "../value/platform.js";
 import { now } from "./clock.js";
 import { Parser } from "./http1.js";
 import { type Address, hostAndPort } from "./route.js";
-import type { Flight, Request, Response, Transport } from "./transport.js";
+import type { Chooser, Flight, Observer, Request, Response, Transport } from "./transport.js";
 
 /** A connection is not used after it was idle for longer: a proxy may be about to close it. */
 const IDLE_MS = 4000;
 /** Most idle connections to one address. */
 const IDLE_MAX = 48;
+const GREETING: Request = { method: "GET", path: "/livez" };
 
 /** The idle connections by CA and address, the newest last. All clients share them. */
 const pools = new Map<string | undefined, Map<Address, Connection[]>>();
@@ -38,22 +39,92 @@ export function dial(address: Address, ca: string | undefined, more = {}): Socke
   });
 }
 
+/**
+ * Resolves a name for {@link dial}. A frozen node still accepts connections, so the runtime would
+ * choose the same address every time.
+ */
+export function lookupBy(chooser: Chooser, only = ""): LookupFunction {
+  return (host, options, done) => {
+    const use = (ips: string[]) => {
+      const all = ips.map((address) => ({ address, family: address.includes(":") ? 6 : 4 }));
+      done(null, options.all === true ? all : (ips[0] ?? ""), all[0]?.family);
+    };
+    if (only !== "") {
+      process.nextTick(use, [only]);
+      return;
+    }
+    builtin("node:dns")?.lookup(host, { ...options, all: true }, (error, found) => {
+      if (error === null) {
+        use(chooser.ordered(found.map(({ address }) => address)));
+      } else {
+        done(error, []);
+      }
+    });
+  };
+}
+
 export function overSockets(currentCa: () => string | undefined): Transport {
-  return (address, request, credential) => {
+  const send: Transport = (address, request, credential, observer) => {
     const ca = currentCa();
-    let pool = pools.get(ca);
-    if (pool === undefined) {
-      pools.set(ca, (pool = new Map<Address, Connection[]>()));
+    const idle = idleOf(address, ca);
+    const ready = take(idle, request.ip);
+    if (ready !== undefined) {
+      return ready.send(request, credential, observer);
     }
-    let idle = pool.get(address);
-    if (idle === undefined) {
-      pool.set(address, (idle = []));
+    const open = () => new Connection(address, ca, idle, lookupBy(observer, request.ip));
+    if (observer.dialling() === "send") {
+      return open().send(request, credential, observer);
     }
-    const stale = now() - IDLE_MS;
-    while (idle[0] !== undefined && idle[0].idleSince < stale) {
-      idle[0].close();
+    // A gateway without keep-alive closes the greeted connection.
+    return afterGreeting(open().send(GREETING, credential), () =>
+      (take(idle) ?? open()).send(request, credential, observer),
+    );
+  };
+  const dropIdle = (address: Address) => {
+    for (const connection of [...idleOf(address, currentCa())]) {
+      connection.close();
     }
-    return (idle.pop() ?? new Connection(address, ca, idle)).send(request, credential);
+  };
+  return Object.assign(send, { dropIdle });
+}
+
+/** The idle connections to an address that may still be used. */
+function idleOf(address: Address, ca: string | undefined): Connection[] {
+  let pool = pools.get(ca);
+  if (pool === undefined) {
+    pools.set(ca, (pool = new Map<Address, Connection[]>()));
+  }
+  let idle = pool.get(address);
+  if (idle === undefined) {
+    pool.set(address, (idle = []));
+  }
+  const stale = now() - IDLE_MS;
+  while (idle[0] !== undefined && idle[0].idleSince < stale) {
+    idle[0].close();
+  }
+  return idle;
+}
+
+function take(idle: Connection[], ip = ""): Connection | undefined {
+  if (ip === "") {
+    return idle.pop();
+  }
+  const place = idle.findLastIndex((connection) => connection.ip === ip);
+  return place < 0 ? undefined : idle.splice(place, 1)[0];
+}
+
+function afterGreeting(greeting: Flight<Response>, send: () => Flight<Response>): Flight<Response> {
+  let [current, cancelled] = [greeting, undefined as Error | undefined];
+  return {
+    answer: greeting.answer.then(() => {
+      if (cancelled !== undefined) {
+        throw cancelled;
+      }
+      return (current = send()).answer;
+    }),
+    cancel: (why) => {
+      current.cancel((cancelled = why));
+    },
   };
 }
 
@@ -66,23 +137,36 @@ interface Expected {
 /** Carries one request at a time. It does not keep the process alive: the call's deadline does. */
 class Connection {
   idleSince = 0;
+  /** The address of the name that it leads to. Empty if the host is not a name. */
+  ip = "";
   readonly #host: string;
   readonly #idle: Connection[];
   readonly #socket: Socket;
+  readonly #isTls: boolean;
   #expected: Expected | undefined;
+  /** Undefined until it is connected. */
+  #setupMs: number | undefined;
+  #onConnected: (() => void) | undefined;
 
-  constructor(address: Address, ca: string | undefined, idle: Connection[]) {
+  constructor(
+    address: Address,
+    ca: string | undefined,
+    idle: Connection[],
+    lookup: LookupFunction,
+  ) {
     this.#host = address.slice(address.indexOf("//") + 2);
     this.#idle = idle;
     const shared = (buffer ??= Buffer.allocUnsafe(256 * 1024));
     const callback = (size: number) => {
       this.#read(shared.subarray(0, size));
     };
-    const socket = dial(address, ca, { onread: { buffer: shared, callback } });
+    const socket = dial(address, ca, { lookup, onread: { buffer: shared, callback } });
     if (socket === undefined) {
       throw new Error("this runtime has no sockets");
     }
     this.#socket = socket.setNoDelay(true).unref();
+    this.#isTls = address.startsWith("https:");
+    this.#awaitSetup(builtin("node:net")?.isIP(hostAndPort(address).host) === 0);
     // A runtime that ignores `onread` emits the bytes.
     socket.on("data", (bytes: Buffer) => {
       this.#read(bytes);
@@ -102,7 +186,8 @@ class Connection {
     });
   }
 
-  send({ body, method, path, trace }: Request, credential: string | undefined): Flight<Response> {
+  send(request: Request, credential: string | undefined, observer?: Observer): Flight<Response> {
+    const { body, method, path, trace } = request;
     let head = `${method} ${path} HTTP/1.1\r\nhost: ${this.#host}\r\naccept: application/json\r\n`;
     if (credential !== undefined) {
       head += `authorization: Bearer ${credential}\r\n`;
@@ -118,11 +203,22 @@ class Connection {
     const answer = new Promise<Response>((resolve, reject) => {
       this.#expected = { parser, resolve, reject };
     });
-    this.#socket.write(`${head}\r\n${body ?? ""}`);
+    const text = `${head}\r\n${body ?? ""}`;
+    if (this.#setupMs === undefined) {
+      this.#onConnected = this.#write.bind(this, text, observer);
+    } else {
+      this.#write(text, observer);
+    }
     const cancel = (why: Error) => {
-      if (this.#expected?.parser === parser) {
-        this.close(why);
+      if (this.#expected?.parser !== parser) {
+        return;
       }
+      // After an ordinary close, the kernel would still deliver the request when the network heals.
+      // A late complete must arrive, and Node.js cannot reset a TLS connection.
+      if (request.onlyAcquires === true && !this.#isTls && this.#setupMs !== undefined) {
+        this.#socket.resetAndDestroy();
+      }
+      this.close(why);
     };
     return { answer, cancel };
   }
@@ -135,6 +231,26 @@ class Connection {
       this.#idle.splice(place, 1);
     }
     this.#socket.destroy();
+  }
+
+  #awaitSetup(hasName: boolean): void {
+    const began = performance.now();
+    let roundTripMs = 0;
+    this.#socket.once("connect", () => {
+      roundTripMs = performance.now() - began;
+    });
+    this.#socket.once(this.#isTls ? "secureConnect" : "connect", () => {
+      // The first response takes one more round trip.
+      this.#setupMs = performance.now() - began + roundTripMs;
+      this.ip = hasName ? (this.#socket.remoteAddress ?? "") : "";
+      this.#onConnected?.();
+      this.#onConnected = undefined;
+    });
+  }
+
+  #write(text: string, observer: Observer | undefined): void {
+    observer?.sent(this.ip, this.#setupMs ?? 0);
+    this.#socket.write(text);
   }
 
   #read(bytes: Buffer): void {

@@ -11,6 +11,12 @@ export interface Request {
   readonly path: string;
   readonly body?: string | undefined;
   readonly trace?: Trace | undefined;
+  /** Whether the request must not be sent again because it is overdue. */
+  readonly isUnrepeatable?: boolean;
+  /** Whether the request has only acquires, which should not arrive after they were given up. */
+  readonly onlyAcquires?: boolean;
+  /** The only address of the name to use, if the transport can choose. */
+  readonly ip?: string;
 }
 
 export interface Response {
@@ -27,12 +33,31 @@ export interface Flight<T> {
   cancel(why: Error): void;
 }
 
-/** Sends a request once. It follows no redirect: another address would get token and credential. */
-export type Transport = (
-  address: Address,
-  request: Request,
-  credential: string | undefined,
-) => Flight<Response>;
+/** Chooses among the addresses of a name. */
+export interface Chooser {
+  /** Returns the addresses in the order in which to dial them. */
+  ordered(ips: readonly string[]): string[];
+}
+
+/** Follows a request through a transport that opens its own connections. */
+export interface Observer extends Chooser {
+  /** The request needs a new connection. After "greet", that must first respond to a probe. */
+  dialling(): "greet" | "send";
+  /** The request is written. `ip` is empty unless the address has a name. */
+  sent(ip: string, setupMs: number): void;
+}
+
+export interface Transport {
+  /** Sends a request once. It follows no redirect: another address would get token and credential. */
+  (
+    address: Address,
+    request: Request,
+    credential: string | undefined,
+    observer: Observer,
+  ): Flight<Response>;
+  /** Closes the idle connections to an address. */
+  readonly dropIdle?: (address: Address) => void;
+}
 
 /** The part of `fetch` that this client uses. */
 export type Fetch = (

@@ -58,9 +58,12 @@ export class Withdrawal {
     this.#flyingUntil = 0;
   }
 
-  /** The attempt's lease is over. A late copy of its acquire must not take the record again. */
+  /**
+   * The attempt has no lease any more, and a late copy of its acquire must not take the record. To
+   * withdraw a lease that is still held would delete its record, even in a manual scope.
+   */
   retire(): void {
-    if (this.#isInDoubt) {
+    if (this.#isInDoubt && this.knownTo !== "caller") {
       this.#start();
     }
   }

@@ -125,7 +125,8 @@ export interface ClientOptions {
   /**
    * A custom `fetch` function for requests to the cluster. By default the client opens its own
    * connections on Node.js. It uses the global `fetch` on other runtimes, and for an `https://`
-   * endpoint without `ca`.
+   * endpoint without `ca`. A `fetch` hides its connections, so the client cannot skip a silent
+   * address of a DNS name.
    */
   readonly fetch?: Fetch;
 }
@@ -151,12 +152,13 @@ export function openCluster(
   if (credential !== undefined && !route.isEncrypted()) {
     throw new InvalidArgument("a credential is not sent over http://: use https://", "endpoints");
   }
+  const region = options.region ?? variable("TENURE_REGION");
   const http = new Http(route, {
     transport: chooseTransport(options.fetch, secrets, route),
     dialTimeoutMs: duration(options.dialTimeoutMs ?? DIAL_TIMEOUT_MS, "dialTimeoutMs"),
     secrets,
+    hasRegion: region !== undefined,
   });
-  const region = options.region ?? variable("TENURE_REGION");
   const { sendTimeoutMs = SEND_TIMEOUT_MS } = options;
   return new Cluster({
     heartbeatThread:

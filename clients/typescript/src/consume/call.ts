@@ -7,7 +7,6 @@ import { isOutage } from "../call/outage.js";
 import { anyOf, sleep, within } from "../call/timers.js";
 import { chainOf } from "../lease/ending.js";
 import { Lease } from "../lease/hold.js";
-import { busyBehind } from "../once/acquire.js";
 import { type OnceOptions, Run, perform } from "../once/run.js";
 import { isInTransaction } from "../receipts/ambient.js";
 import type { Codec } from "../value/codec.js";
@@ -275,14 +274,13 @@ class Consumption {
             "key",
           );
         }
-        const cause = busyBehind(error) ?? error;
-        this.consumers.logWait(this.scope, cause, performance.now() - this.#began);
-        backoffMs = isHeld(cause) ? PAUSE_MIN_MS : Math.min(4 * backoffMs, BACKOFF_MAX_MS);
+        this.consumers.logWait(this.scope, error, performance.now() - this.#began);
+        backoffMs = isHeld(error) ? PAUSE_MIN_MS : Math.min(4 * backoffMs, BACKOFF_MAX_MS);
         if (this.#mayWait) {
           await sleep(Math.min(backoffMs * (0.5 + Math.random() / 2), this.#leftMs), signal);
         }
         if (!this.#mayWait) {
-          throw cause;
+          throw error;
         }
       }
     }

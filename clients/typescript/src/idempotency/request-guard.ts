@@ -7,7 +7,6 @@ import { anyOf } from "../call/timers.js";
 import type { Watch } from "../call/trace.js";
 import type { Client } from "../client/client.js";
 import type { Lease } from "../lease/hold.js";
-import { busyBehind } from "../once/acquire.js";
 import { checkIsolation } from "../receipts/adapter.js";
 import { Database } from "../receipts/database.js";
 import { isPoolBusy } from "../receipts/pool.js";
@@ -322,7 +321,7 @@ export class RequestGuard<R> {
       return lease ?? this.#refuse("too_many_running", { retryAfterS: this.#retryAfterS() });
     } catch (error) {
       const seen = error instanceof OutcomeUnknown ? error.seen : undefined;
-      refusal = seen instanceof FingerprintMismatch ? seen : (busyBehind(error) ?? error);
+      refusal = seen instanceof FingerprintMismatch ? seen : error;
     }
     const row = isConflict(refusal) ? await fallback.read(name) : undefined;
     if (row !== undefined) {

@@ -45,8 +45,8 @@ export interface Grant {
   readonly warnsOfLoss?: boolean | undefined;
   /** Whether the action may continue after a loss, because its receipt decides. */
   readonly hidesLoss?: boolean | undefined;
-  /** Is called after a release or an abandon by `endAfter`. */
-  readonly onVacated?: (() => void) | undefined;
+  /** Keeps a late copy of the acquire from taking the record again after the lease has ended. */
+  readonly withdrawal?: { retire(): void };
   /** The semaphore slot. Only a lock has one. */
   readonly slot?: number | undefined;
 }
@@ -493,7 +493,7 @@ export class Lease implements AsyncDisposable {
       return;
     }
     const timeoutMs = Math.max(1, Math.min(deadline.leftMs(), this.#cluster.timeoutMs));
-    const { hidesLoss = false, onVacated, slot } = this.#grant;
+    const { hidesLoss = false, slot, withdrawal } = this.#grant;
     const isCleanup = cause === "not_begun" || slot !== undefined || hidesLoss;
     await this.#vacate(ending, this.#cluster.limits({ timeoutMs }), isCleanup).catch(
       (error: unknown) => {
@@ -504,7 +504,10 @@ export class Lease implements AsyncDisposable {
         }
       },
     );
-    onVacated?.();
+    // Even without a confirmation, the withdrawal can only do what the release of a lock should.
+    if (slot !== undefined && ending === "release") {
+      withdrawal?.retire();
+    }
   }
 
   #noteLoss(loss: LeaseLost | undefined): void {
@@ -547,7 +550,8 @@ export class Lease implements AsyncDisposable {
     this.#beats.lose(new LeaseLost(ending === "release" ? "released" : "abandoned"));
     const { deadline } = this.#beats;
     const command = { do: ending, scope, key, token };
-    return vacate(this.#cluster, command, limits, deadline.leftMs(), isCleanup);
+    const retire = () => this.#grant.withdrawal?.retire();
+    return vacate(this.#cluster, command, limits, deadline.leftMs(), isCleanup, retire);
   }
 
   /** Completes. If that fails and may still succeed, the recording goes on after the call. */

@@ -9,20 +9,27 @@ import type { Abandon, Release } from "../value/commands.js";
 import { PAUSE_MAX_MS } from "../value/defaults.js";
 import { LeaseLost, OutcomeUnknown, Unavailable } from "../value/errors.js";
 
-/** Returns the outcome within `limits`. Retries go on behind it for the `leftMs` of the lease. */
+/**
+ * Returns the outcome within `limits`. Retries go on behind it for the `leftMs` of the lease.
+ * `onConfirmed` is called when the cluster has confirmed the ending.
+ */
 export function vacate(
   cluster: Cluster,
   command: Release | Abandon,
   limits: Limits,
   leftMs: number,
   isCleanup: boolean,
+  onConfirmed: () => void,
 ): Promise<Released | Abandoned> {
   const until = performance.now() + Math.min(leftMs, cluster.recordWithinMs);
   const retries = new AbortController();
-  const send = (within: Limits) =>
-    command.do === "release"
+  const send = async (within: Limits) => {
+    const outcome = await (command.do === "release"
       ? release(cluster, command, within)
-      : abandon(cluster, command, within);
+      : abandon(cluster, command, within));
+    onConfirmed();
+    return outcome;
+  };
   const retry = async (failure: unknown) => {
     const { signal } = retries;
     while (isTransient(failure) && performance.now() < until - PAUSE_MAX_MS) {

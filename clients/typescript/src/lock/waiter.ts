@@ -9,7 +9,6 @@ import { isOutage } from "../call/outage.js";
 import { anyOf, sleep, within } from "../call/timers.js";
 import { definiteLoss } from "../lease/heartbeat.js";
 import { Lease } from "../lease/hold.js";
-import { busyBehind } from "../once/acquire.js";
 import { Run, perform } from "../once/run.js";
 import type { Replay, TookOver } from "../value/answers.js";
 import { json } from "../value/codec.js";
@@ -227,10 +226,7 @@ export class Locks {
       leave = await queue.enter(this.cluster.lockConnections / 2, end - performance.now(), signal);
       return await this.#retry(hold, timeoutMs === Infinity ? Infinity : end, signal);
     } catch (error) {
-      // The attempt is being withdrawn, so only the timeout concerns the caller.
-      throw (
-        busyBehind(error) ?? (isUnsupported(error) ? tooOld("a lock with a limit above 1") : error)
-      );
+      throw isUnsupported(error) ? tooOld("a lock with a limit above 1") : error;
     } finally {
       dispose();
       leave?.();

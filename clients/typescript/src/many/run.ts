@@ -5,7 +5,7 @@ import { soon, within } from "../call/timers.js";
 import { causeOf } from "../lease/ending.js";
 import { Lease } from "../lease/hold.js";
 import { type OnceOptions, Run, isGenerator, perform } from "../once/run.js";
-import type { Answer, Payload } from "../value/answers.js";
+import type { Payload } from "../value/answers.js";
 import { type Codec, markOf } from "../value/codec.js";
 import { type Key, keyText } from "../value/commands.js";
 import {
@@ -14,7 +14,7 @@ import {
   InvalidArgument,
   NoResult,
   type NotRecorded,
-  OutcomeUnknown,
+  type OutcomeUnknown,
   ResultNotSerializable,
   ResultTooLarge,
 } from "../value/errors.js";
@@ -64,8 +64,7 @@ export interface ManyOptions<Item, T> extends Omit<
  * - "ran": this call ran the action. If `error` is set, its `value` is not stored, or not yet.
  * - "replayed": the action ran in an earlier call, or for an earlier item with the same key. If
  *   `error` is set, its result is not available.
- * - "in_progress": another caller holds the lease, or has locked the item's receipt. `error` is an
- *   `OutcomeUnknown` if an earlier try of the acquire got no response.
+ * - "in_progress": another caller holds the lease, or has locked the item's receipt.
  * - "failed": the action threw an error or never started, or `lease.receiptError` prevented its
  *   completion.
  */
@@ -271,9 +270,10 @@ export class Many<Item, T> {
         return undefined;
       },
       (error: unknown) => {
-        entry.outcome = isBusy(error)
-          ? { outcome: "in_progress", error }
-          : { outcome: "failed", error };
+        entry.outcome =
+          error instanceof AlreadyInProgress
+            ? { outcome: "in_progress", error }
+            : { outcome: "failed", error };
         return undefined;
       },
     ));
@@ -319,11 +319,6 @@ function failure(lease: Lease, error: unknown): ItemOutcome<never> {
   return error instanceof AlreadyInProgress && error === lease.receiptError
     ? { outcome: "in_progress", error }
     : { outcome: "failed", error };
-}
-
-function isBusy(error: unknown): error is AlreadyInProgress | OutcomeUnknown {
-  const seen = error instanceof OutcomeUnknown ? (error.seen as Answer | undefined) : undefined;
-  return error instanceof AlreadyInProgress || seen?.outcome === "in_progress";
 }
 
 /** The outcome of a later item with the key of `first`. */

@@ -65,12 +65,18 @@ export function hold(
         : { answer, key, sentAt, slot };
     })
     .catch((error: unknown) => {
-      throw withdrawal.giveUp(error, limits.signal);
+      const isOwn = command.knownTo !== "caller" && limits.signal?.aborted !== true;
+      const holder = isOwn ? busyBehind(error) : undefined;
+      if (holder === undefined) {
+        throw withdrawal.giveUp(error, limits.signal);
+      }
+      withdrawal.retire();
+      throw holder;
     });
 }
 
 /** The other holder that a resent acquire has found, although its first send is still unknown. */
-export function busyBehind(error: unknown): AlreadyInProgress | undefined {
+function busyBehind(error: unknown): AlreadyInProgress | undefined {
   const seen =
     error instanceof OutcomeUnknown ? (error.seen as AcquireOutcome | undefined) : undefined;
   return seen?.outcome === "in_progress" ? busy(seen) : undefined;

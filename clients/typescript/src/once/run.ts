@@ -292,7 +292,7 @@ export class Run<T> implements WaitLimits {
             warnsOfLoss,
             hidesLoss,
             slot: lock && slot,
-            onVacated: lock && withdrawal.retire.bind(withdrawal),
+            withdrawal,
             signal,
           }),
     );

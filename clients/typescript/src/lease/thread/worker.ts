@@ -5,6 +5,8 @@
  * rewrite a function. The build lists the modules that it may import.
  */
 
+import type { LookupFunction } from "node:net";
+
 import { type Access, Secrets } from "../../call/credential.js";
 import type { Message, Setup, Target } from "./protocol.js";
 
@@ -30,6 +32,7 @@ interface Beat {
 // Loaded at the start, so that the first heartbeat does not spend its time limit on them.
 const http = process.getBuiltinModule("node:http");
 const consumers = process.getBuiltinModule("node:stream/consumers");
+const dns = process.getBuiltinModule("node:dns");
 const threads = process.getBuiltinModule("node:worker_threads");
 
 const { heartbeats, offset, overduePart, slot } = threads.workerData as Setup;
@@ -103,7 +106,8 @@ async function renew(id: number, beats: readonly Beat[]): Promise<void> {
     const budgetMs = Math.min(target.sendTimeoutMs, leaseMs * part);
     // The blocked event loop cannot pass a rotated secret on, and heartbeats are rare.
     const access = target.secrets.reload();
-    const ask: Ask = (path, body) => request(access, address + path, budgetMs, body);
+    const lookup = rotatedBy(Math.floor(failed / target.addresses.length));
+    const ask: Ask = (path, body) => request(access, address + path, budgetMs, lookup, body);
     const status = await ask("/v1/cluster");
     const isOurs =
       status !== undefined &&
@@ -152,10 +156,25 @@ async function extendAll(ask: Ask, beats: readonly Beat[]): Promise<void> {
   });
 }
 
+/** A frozen node still accepts connections, so each failure begins with another address of a name. */
+function rotatedBy(turns: number): LookupFunction {
+  return (host, options, done) => {
+    dns.lookup(host, { ...options, all: true }, (error, found) => {
+      if (error !== null) {
+        done(error, []);
+        return;
+      }
+      found.push(...found.splice(0, turns % found.length));
+      done(null, options.all === true ? found : (found[0]?.address ?? ""), found[0]?.family);
+    });
+  };
+}
+
 function request(
   { ca, credential }: Access,
   url: string,
   budgetMs: number,
+  lookup: LookupFunction,
   body?: string,
 ): ReturnType<Ask> {
   const client = url.startsWith("https:") ? process.getBuiltinModule("node:https") : http;
@@ -165,6 +184,7 @@ function request(
       "content-type": "application/json",
       ...(credential !== undefined && { authorization: `Bearer ${credential}` }),
     },
+    lookup,
     signal: AbortSignal.timeout(Math.ceil(budgetMs)),
     ...(ca !== undefined && { ca }),
   };

@@ -1,0 +1,332 @@
+/**
+ * The rules for when a request without a response leaves its node. They do no I/O: see `monitor.ts`.
+ *
+ * A delay alone never causes a second write, because that would slow a slow cluster further. A request
+ * leaves only if the leader has changed, or if its node is silent while another node responds.
+ */
+
+import { type Address, hostAndPort } from "./route.js";
+
+/** A response is overdue after 1.5 times the last response's time, within these bounds. */
+export const OVERDUE_MIN_MS = 250;
+const OVERDUE_MAX_MS = 1000;
+/** The pause between two questions grows with the age of the request, within these bounds. */
+const PAUSE_MIN_MS = 50;
+const PAUSE_MAX_MS = 1000;
+/** The maximum number of unanswered questions to one peer. */
+const MAX_QUESTIONS = 4;
+/** The minimum time that a peer gets to respond to a probe. */
+const ALLOWANCE_MS = 400;
+/** The age at which a wait is assumed to be for a held record. */
+const PARKED_MS = 800;
+/** How long nodes may still name the previous leader. The header has no term. */
+const RETURN_MS = 5000;
+/** How long after an incident a load balancer may still choose a frozen node. */
+const DISTRUST_MS = 60_000;
+/** The time between two looks at an overdue request or a dial. */
+export const LOOK_MS = 25;
+/** How late a look must be to show that the event loop has stalled. */
+const STALL_MS = 50;
+/** Bounds the memory for names whose addresses keep changing. */
+const FORGET_MS = 600_000;
+
+/** The other end of a connection. `ip` is empty unless the client has resolved a name. */
+export interface Peer {
+  readonly address: Address;
+  readonly ip: string;
+}
+
+/**
+ * - "waiting": the node may hold the request until the record changes.
+ * - "unrepeatable": it can leave only a slow dial.
+ * - "probe": it is not a command. If a call waits for it, it counts as a dial.
+ */
+export type Kind = "repeatable" | "waiting" | "unrepeatable" | "probe";
+
+/** What the rules know of a request. */
+export interface Progress extends Peer {
+  readonly kind: Kind;
+  readonly isSent: boolean;
+  /** The start of the dial, and then the send. */
+  readonly since: number;
+  /** {@link Overdue.changes} at the send. */
+  readonly changes: number;
+}
+
+/** After "inquire", the request stays, and questions may be due. */
+export type Verdict = "stay" | "inquire" | "slow_dial" | "old_leader" | "silent";
+
+/** A peer that has been overdue. */
+interface Suspect {
+  overdueAt: number;
+  /** Whether it has not responded since `overdueAt`. */
+  isDemoted: boolean;
+  /** The first probe since its last response, or Infinity. */
+  firstProbeAt: number;
+  lastProbeAt: number;
+  /** When a call found it silent, or -Infinity. */
+  silentAt: number;
+}
+
+export class Overdue {
+  /** How often the leader has changed. */
+  changes = 0;
+  /** The address that has responded to the latest request that has a response. */
+  responder: Address = "";
+  /** When that request was sent. */
+  #respondedTo = -Infinity;
+  #lastTookMs = 0;
+  #leader = "";
+  #previous = "";
+  #namedAt = -Infinity;
+  #changedAt = -Infinity;
+  #incidentAt = -Infinity;
+  #askedAt = -Infinity;
+  #turn = 0;
+  readonly #setupMs = new Map<Address, number>();
+  readonly #ips = new Map<Address, readonly string[]>();
+  readonly #suspects = new Map<string, Suspect>();
+  readonly #asking = new Map<string, number>();
+
+  constructor(private readonly hasRegion: boolean) {}
+
+  /** Notes how long the setup of a connection has taken, including its first response. */
+  connected(address: Address, tookMs: number): void {
+    this.#setupMs.set(address, tookMs);
+  }
+
+  /** Notes any response of the cluster. If the leader has changed, returns the previous one. */
+  responded(request: Progress, named: string | undefined, now: number): string | undefined {
+    const { address, kind, since } = request;
+    const suspect = this.#suspects.size > 0 ? this.#suspects.get(keyOf(request)) : undefined;
+    if (suspect !== undefined) {
+      [suspect.isDemoted, suspect.firstProbeAt, suspect.silentAt] = [false, Infinity, -Infinity];
+    }
+    if (kind === "repeatable") {
+      this.#lastTookMs = now - since;
+    }
+    if (since >= this.#respondedTo) {
+      this.responder = address;
+      this.#respondedTo = since;
+    }
+    if (named === undefined || since < this.#namedAt) {
+      return undefined;
+    }
+    this.#namedAt = since;
+    const leader = named === this.#leader ? named : named.toLowerCase();
+    if (leader === this.#leader) {
+      return undefined;
+    }
+    const isReturn = leader === this.#previous && now - this.#changedAt < RETURN_MS;
+    [this.#leader, this.#previous, this.#changedAt] = [leader, this.#leader, now];
+    if (isReturn || this.#previous === "") {
+      return undefined;
+    }
+    this.changes += 1;
+    this.#incidentAt = now;
+    return this.#previous;
+  }
+
+  /** Whether a new connection may lead to a frozen node, and so must respond before it gets a command. */
+  distrusts(address: Address, now: number): boolean {
+    return now - this.#incidentAt < DISTRUST_MS && !this.#leads({ address, ip: "" });
+  }
+
+  /** Makes later dials try this address of a name last, until it responds. */
+  demote(peer: Peer, now: number): void {
+    this.#suspect(peer, now);
+  }
+
+  /** Notes the addresses of a name, and returns them in the order in which to dial them. */
+  ordered(address: Address, ips: readonly string[]): string[] {
+    this.#ips.set(address, ips);
+    const rank = (ip: string) => {
+      const suspect = this.#suspects.get(keyOf({ address, ip }));
+      return suspect?.isDemoted === true ? suspect.overdueAt : -1;
+    };
+    return ips.toSorted((one, other) => rank(one) - rank(other));
+  }
+
+  /** What a request must do now, and the time until the next look. */
+  look(request: Progress, now: number): [Verdict, number] {
+    const { kind, since } = request;
+    if (isDial(request)) {
+      return this.#lookAtDial(request, now);
+    }
+    if (kind === "waiting" && (this.#suspects.get(keyOf(request))?.silentAt ?? -1) > since) {
+      return ["silent", LOOK_MS];
+    }
+    if (kind === "unrepeatable" || (kind === "waiting" && now - since >= PARKED_MS)) {
+      return ["stay", Infinity];
+    }
+    const leftMs = since + clamp(1.5 * this.#lastTookMs, OVERDUE_MIN_MS, OVERDUE_MAX_MS) - now;
+    if (leftMs > 0) {
+      return ["stay", leftMs];
+    }
+    const suspect = kind === "repeatable" ? this.#suspect(request, now) : undefined;
+    if (suspect !== undefined && this.#isSilent(request, suspect, now)) {
+      suspect.silentAt = this.#incidentAt = now;
+      return ["silent", LOOK_MS];
+    }
+    return [request.changes === this.changes ? "inquire" : "old_leader", LOOK_MS];
+  }
+
+  /**
+   * The peers whose `/livez` to request after the verdict "inquire". The caller reports the end of
+   * each request to {@link asked}.
+   */
+  questions(request: Progress, endpoints: readonly Address[], now: number): Peer[] {
+    const pauseMs = clamp((now - request.since) / 6, PAUSE_MIN_MS, PAUSE_MAX_MS);
+    const own = { address: request.address, ip: request.ip };
+    const others = this.#others(own, endpoints);
+    // A young wait is usually for a held record, so it does not probe its node.
+    const mayProbe = request.kind === "repeatable" && !isDial(request);
+    const isOnlyPeer = others.some((other) => keyOf(other) === keyOf(own));
+    const peers = mayProbe && !isOnlyPeer && this.#startProbe(own, pauseMs, now) ? [own] : [];
+    if (now - this.#askedAt >= pauseMs) {
+      const first = ++this.#turn % others.length;
+      const other = [...others.slice(first), ...others.slice(0, first)].reduce((best, peer) =>
+        this.#open(peer) < this.#open(best) ? peer : best,
+      );
+      if (this.#open(other) < MAX_QUESTIONS) {
+        this.#askedAt = now;
+        peers.push(other);
+      }
+    }
+    peers.forEach((peer) => this.#asking.set(keyOf(peer), this.#open(peer) + 1));
+    return peers;
+  }
+
+  /** Notes the end of a question, with or without a response. */
+  asked(peer: Peer): void {
+    if (this.#open(peer) > 1) {
+      this.#asking.set(keyOf(peer), this.#open(peer) - 1);
+    } else {
+      this.#asking.delete(keyOf(peer));
+    }
+  }
+
+  #lookAtDial(request: Progress, now: number): [Verdict, number] {
+    // The region's node responds first even if it is cut off, and other nodes are far away.
+    if (this.hasRegion) {
+      return ["stay", Infinity];
+    }
+    const ageMs = now - request.since;
+    const leftMs = Math.max(OVERDUE_MIN_MS, this.#twoSetupsMs(request)) - ageMs;
+    if (leftMs > 0) {
+      // A dial takes several turns of the event loop, and only a look notices a stall between them.
+      return ["stay", Math.min(leftMs, LOOK_MS)];
+    }
+    this.demote(request, now);
+    if (this.#respondedTo <= request.since || this.#leads(request)) {
+      return ["inquire", LOOK_MS];
+    }
+    // The next dial gets a quarter more: if all dials have become slower, one must get to its end.
+    this.connected(request.address, (1.25 * ageMs) / 2);
+    this.#incidentAt = now;
+    return ["slow_dial", LOOK_MS];
+  }
+
+  /**
+   * Whether another peer has responded to a request that was sent after the time for the suspect's
+   * probe was over. That shows that neither this process nor its link is the cause.
+   */
+  #isSilent(request: Progress, suspect: Suspect, now: number): boolean {
+    if (now - suspect.lastProbeAt > 2 * PAUSE_MAX_MS) {
+      // That was an earlier incident.
+      suspect.firstProbeAt = Infinity;
+    }
+    const overAt = suspect.firstProbeAt + Math.max(ALLOWANCE_MS, this.#twoSetupsMs(request));
+    return this.#respondedTo > Math.max(request.since, overAt) && !this.#leads(request);
+  }
+
+  #startProbe(peer: Peer, pauseMs: number, now: number): boolean {
+    const suspect = this.#suspect(peer, now);
+    const isUnanswered = suspect.firstProbeAt < Infinity;
+    if (now - suspect.lastProbeAt < Math.max(pauseMs, isUnanswered ? ALLOWANCE_MS : 0)) {
+      return false;
+    }
+    suspect.lastProbeAt = now;
+    if (this.#open(peer) >= MAX_QUESTIONS) {
+      return false;
+    }
+    suspect.firstProbeAt = Math.min(suspect.firstProbeAt, now);
+    return true;
+  }
+
+  /** The peers that may know more than this one does. */
+  #others({ address, ip }: Peer, endpoints: readonly Address[]): Peer[] {
+    const siblings = ip === "" ? [] : (this.#ips.get(address) ?? []);
+    const others = [
+      ...endpoints
+        .filter((other) => other !== address)
+        .map((other) => ({ address: other, ip: "" })),
+      ...siblings.filter((other) => other !== ip).map((other) => ({ address, ip: other })),
+    ];
+    // Behind a load balancer, another connection may lead to another node.
+    return others.length > 0 ? others : [{ address, ip: "" }];
+  }
+
+  #suspect(peer: Peer, now: number): Suspect {
+    let suspect = this.#suspects.get(keyOf(peer));
+    if (suspect === undefined) {
+      for (const [key, { overdueAt }] of this.#suspects) {
+        if (now - overdueAt > FORGET_MS) {
+          this.#suspects.delete(key);
+        }
+      }
+      const unprobed = { firstProbeAt: Infinity, lastProbeAt: -Infinity, silentAt: -Infinity };
+      suspect = { overdueAt: now, isDemoted: true, ...unprobed };
+      this.#suspects.set(keyOf(peer), suspect);
+    }
+    [suspect.overdueAt, suspect.isDemoted] = [now, true];
+    return suspect;
+  }
+
+  #leads({ address, ip }: Peer): boolean {
+    const { host, port } = hostAndPort(address);
+    const nameOf = (name: string) => `${name.includes(":") ? `[${name}]` : name}:${String(port)}`;
+    return this.#leader === nameOf(host) || this.#leader === nameOf(ip);
+  }
+
+  #twoSetupsMs({ address }: Peer): number {
+    return 2 * (this.#setupMs.get(address) ?? 0);
+  }
+
+  #open(peer: Peer): number {
+    return this.#asking.get(keyOf(peer)) ?? 0;
+  }
+}
+
+/**
+ * Gives the rules their time. It stands still while a look is late, so that a stall of the event loop
+ * does not count against a node.
+ */
+export class RunningClock {
+  /** When the next look is due. */
+  lookAt = Infinity;
+  #stalledMs = 0;
+
+  read(now: number): number {
+    return Math.min(now, this.lookAt + STALL_MS) - this.#stalledMs;
+  }
+
+  /** As {@link read}, for the start of a look. */
+  resume(now: number): number {
+    const running = this.read(now);
+    [this.lookAt, this.#stalledMs] = [Infinity, now - running];
+    return running;
+  }
+}
+
+export function isDial({ isSent, kind }: Progress): boolean {
+  return !isSent || kind === "probe";
+}
+
+function keyOf({ address, ip }: Peer): string {
+  return ip === "" ? address : `${address} ${ip}`;
+}
+
+function clamp(value: number, least: number, most: number): number {
+  return Math.min(Math.max(value, least), most);
+}

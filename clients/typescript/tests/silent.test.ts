@@ -1,0 +1,322 @@
+/** Calls at nodes that go silent: through a supplied `fetch`, and over real sockets. */
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import dns from "node:dns";
+import { once } from "node:events";
+import { type RequestListener, createServer } from "node:http";
+import type { AddressInfo, Socket } from "node:net";
+import { type TestContext, test } from "node:test";
+import { promisify } from "node:util";
+
+import { AlreadyInProgress, Client, type Fetch, OutcomeUnknown } from "../src/index.js";
+import { latch, until } from "./conditions.js";
+import { ACQUIRED, EXTENDED, IN_PROGRESS, Node, type Step, endingAt, respond } from "./scripted.js";
+
+/** With these, no call can leave a node by a timeout and still succeed. */
+const PATIENT = { timeoutMs: 30_000, sendTimeoutMs: 600_000, dialTimeoutMs: 600_000 };
+
+function block(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}
+
+/** The nodes `a`, `b` and `c` behind a `fetch`. A response waits for what `delay` returns. */
+class Trio {
+  readonly seen: string[] = [];
+  /** Whether `b` and `c` belong to another cluster. */
+  isMixed = false;
+  delay: (request: string) => Promise<unknown> | undefined = () => undefined;
+  readonly client: Client;
+
+  constructor(public leader: string) {
+    const options = { ...PATIENT, fetch: this.#fetch.bind(this), followLeader: false };
+    this.client = new Client("a:1,b:1,c:1", options);
+  }
+
+  /** A cluster whose client has used `a`. */
+  static async inUse(leader: string): Promise<Trio> {
+    const trio = new Trio(leader);
+    await trio.client.acquire("s", "first");
+    trio.seen.length = 0;
+    return trio;
+  }
+
+  freeze(host: string): void {
+    this.delay = (request) => (request.startsWith(host) ? latch().opened : undefined);
+  }
+
+  count(pattern: RegExp): number {
+    return this.seen.filter((request) => pattern.test(request)).length;
+  }
+
+  async #fetch(...[url, { signal }]: Parameters<Fetch>): ReturnType<Fetch> {
+    const { hostname, pathname } = new URL(url);
+    this.seen.push(hostname + pathname);
+    await Promise.race([this.delay(hostname + pathname), once(signal, "abort")]);
+    signal.throwIfAborted();
+    const isOther = this.isMixed && hostname !== "a";
+    const hello = { cluster_id: isOther ? "other" : "c" };
+    const headers = { "x-tenure-leader": isOther ? "other:1" : this.leader };
+    return Response.json(pathname === "/v1/cluster" ? hello : ACQUIRED, { headers });
+  }
+}
+
+test("a call stays at a silent leader until it is replaced", async () => {
+  const trio = await Trio.inUse("a:1");
+  trio.freeze("a");
+  const call = trio.client.acquire("s", "k");
+  await until(() => trio.count(/^[bc]/) >= 8);
+  assert.equal(trio.count(/acquire/), 1);
+  trio.leader = "b:1";
+  assert.equal((await call).outcome, "acquired");
+  assert.deepEqual([trio.count(/^a.*acquire/), trio.count(/acquire/)], [1, 2]);
+});
+
+test("a call leaves a silent follower, and takes a wait along", async () => {
+  const trio = await Trio.inUse("b:1");
+  trio.freeze("a");
+  const waiting = trio.client.wait("s", "held", 60_000).catch(() => undefined);
+  assert.equal((await trio.client.acquire("s", "k")).outcome, "acquired");
+  await until(() => trio.count(/^[bc].*wait/) > 0);
+  await waiting;
+});
+
+test("a purge is not resent to a new leader", async () => {
+  const trio = await Trio.inUse("a:1");
+  const stop = new AbortController();
+  trio.freeze("a");
+  trio.leader = "b:1";
+  const purge = trio.client.purge(1, { signal: stop.signal });
+  await trio.client.acquire("s", "k");
+  stop.abort(new Error("enough"));
+  await assert.rejects(purge, /enough/);
+  assert.equal(trio.count(/purge/), 1);
+});
+
+for (const isMixed of [false, true]) {
+  const cause = isMixed ? "the leader of another cluster" : "a slow cluster";
+  test(`${cause} causes no second write`, async () => {
+    const [trio, synced] = [await Trio.inUse("x:1"), latch()];
+    trio.isMixed = isMixed;
+    trio.delay = (request) => (request.endsWith("acquire") ? synced.opened : undefined);
+    const call = trio.client.acquire("s", "k");
+    await until(() => trio.count(/^[bc]/) >= 8);
+    synced.open();
+    await call;
+    assert.equal(trio.count(/acquire/), 1);
+  });
+}
+
+test("a stalled event loop does not make a node look silent", async () => {
+  const [trio, late] = [await Trio.inUse("b:1"), latch()];
+  trio.delay = (request) => {
+    if (request === "a/livez" && trio.count(/^a.livez/) === 1) {
+      setImmediate(block, 600);
+    }
+    // The other nodes respond first after the stall.
+    if (trio.count(/^[bc]/) === 3) {
+      late.open();
+    }
+    return request.startsWith("a") ? late.opened : undefined;
+  };
+  await trio.client.acquire("s", "k");
+  assert.equal(trio.count(/acquire/), 1);
+});
+
+test("a new client leaves a silent first endpoint", async () => {
+  const trio = new Trio("b:1");
+  trio.freeze("a");
+  assert.equal((await trio.client.acquire("s", "k")).outcome, "acquired");
+  assert.equal(trio.count(/^a.*acquire/), 0);
+});
+
+test("prompt responses cause no extra request", async () => {
+  const trio = await Trio.inUse("a:1");
+  trio.delay = () => new Promise(setImmediate);
+  for (const end = performance.now() + 600; performance.now() < end;) {
+    await trio.client.acquire("s", "k");
+  }
+  assert.deepEqual(new Set(trio.seen), new Set(["a/v1/acquire"]));
+});
+
+test("on Cloudflare Workers, an overdue request asks nothing", async () => {
+  const program = `Object.defineProperty(globalThis, "navigator", { value: { userAgent: process.argv[1] } });
+    const { Client } = await import(${JSON.stringify(new URL("../src/index.js", import.meta.url))});
+    const urls = [];
+    const fetch = async (url) => {
+      urls.push(url);
+      await new Promise((resolve) => setTimeout(resolve, 400));
+      return Response.json({ cluster_id: "c", ...${JSON.stringify(ACQUIRED)} });
+    };
+    await new Client("a:1,b:1", { fetch, ...${JSON.stringify(PATIENT)} }).acquire("s", "k");
+    console.log(urls.join());`;
+  const args = ["--input-type=module", "--eval", program, "Cloudflare-Workers"];
+  const { stdout } = await promisify(execFile)(process.execPath, args);
+  assert.equal(stdout, "http://a:1/v1/cluster,http://a:1/v1/acquire\n");
+});
+
+async function listen(context: TestContext, listener: RequestListener, ip = "127.0.0.1", port = 0) {
+  const server = createServer(listener).listen(port, ip);
+  context.after(() => {
+    server.close().closeAllConnections();
+  });
+  await once(server, "listening");
+  return (server.address() as AddressInfo).port;
+}
+
+/** Responds unless `isFrozen`, and adds its commands to `commands`. */
+function serving(isFrozen: (socket: Socket) => boolean, commands: Socket[], leader = () => "x:1") {
+  const listener: RequestListener = ({ method, socket }, response) => {
+    commands.push(...(method === "POST" ? [socket] : []));
+    if (!isFrozen(socket)) {
+      response.setHeader("x-tenure-leader", leader());
+      response.end(JSON.stringify({ cluster_id: "c", ...ACQUIRED }));
+    }
+  };
+  return listener;
+}
+
+const IPS = ["127.0.0.1", "127.0.0.2"];
+
+/** Starts a node at each of {@link IPS}, and returns their port. */
+async function behindName(context: TestContext, listener: RequestListener): Promise<string> {
+  return until(async () => {
+    const port = await listen(context, listener, IPS[0]);
+    return listen(context, listener, IPS[1], port).then(String, () => false as const);
+  });
+}
+
+function resolveAllNames(context: TestContext): void {
+  const found = IPS.map((address) => ({ address, family: 4 }));
+  context.mock.method(dns, "lookup", (...args: unknown[]) => {
+    setImmediate(args.at(-1) as (...values: unknown[]) => void, null, found);
+  });
+}
+
+for (const isInUse of [false, true]) {
+  test(`the first address of a name is silent ${isInUse ? "later" : "at first"}`, async (context) => {
+    let frozen = isInUse ? undefined : IPS[0];
+    const used: (string | undefined)[] = [];
+    const listener: RequestListener = (request, response) => {
+      used.push(...(request.method === "POST" ? [request.socket.localAddress] : []));
+      serving(({ localAddress }) => localAddress === frozen, [])(request, response);
+    };
+    const client = new Client(`tenure.test:${await behindName(context, listener)}`, {
+      ...PATIENT,
+      followLeader: false,
+    });
+    resolveAllNames(context);
+    await client.acquire("s", "k");
+    frozen ??= used[0];
+    await client.acquire("s", "k");
+    await Promise.all([client.acquire("s", "k"), client.wait("s", "k", 1).catch(String)]);
+    assert.equal(used.filter((ip) => ip === frozen).length, isInUse ? 2 : 0);
+  });
+}
+
+test("behind a load balancer, no resend takes a connection to the frozen leader", async (context) => {
+  let [leader, isFrozen] = ["old:1", false];
+  const commands: Socket[] = [];
+  // Once the leader is frozen, all earlier connections lead to it, and every second new one.
+  const places = new Map<Socket, boolean>();
+  const leadsToFrozen = (socket: Socket) => {
+    places.set(socket, places.get(socket) ?? (!isFrozen || places.size % 2 === 0));
+    return isFrozen && places.get(socket) === true;
+  };
+  const port = await listen(
+    context,
+    serving(leadsToFrozen, commands, () => leader),
+  );
+  const client = new Client(`127.0.0.1:${String(port)}`, { ...PATIENT, followLeader: false });
+  // Reads share no batch, so each needs a connection. Their responses do not matter.
+  const burst = () =>
+    Promise.all([1, 2, 3].map((key) => client.wait("s", key, 0).catch((error: unknown) => error)));
+  await client.acquire("s", "k");
+  [leader, isFrozen] = ["new:1", true];
+  await client.acquire("s", "k");
+  commands.length = 0;
+  await burst();
+  assert.deepEqual(commands.map(leadsToFrozen), [false, false, false]);
+});
+
+test("only a connection with acquires is reset", async (context) => {
+  const commands: Socket[] = [];
+  const listener = serving((socket) => commands.includes(socket), commands);
+  const client = new Client(`127.0.0.1:${String(await listen(context, listener))}`, PATIENT);
+  const wasReset = async (call: (signal: AbortSignal) => Promise<unknown>) => {
+    const [stop, before] = [new AbortController(), commands.length];
+    const ended = call(stop.signal).catch(String);
+    const socket = await until(() => commands[before] ?? false);
+    const closed = new Promise((resolve) => socket.once("close", resolve));
+    stop.abort();
+    await ended;
+    await closed;
+    return String(socket.errored).includes("ECONNRESET");
+  };
+  assert.ok(await wasReset((signal) => client.acquire("s", "k", { attempt: "mine", signal })));
+  assert.ok(!(await wasReset((signal) => client.extend("s", "k", 7, 1000, { signal }))));
+});
+
+test("the heartbeat thread skips the silent first address of a name", async (context) => {
+  const renewed: string[] = [];
+  let isFrozen = false;
+  const port = await behindName(context, ({ socket, url }, response) => {
+    if (!isFrozen || socket.localAddress !== IPS[0]) {
+      renewed.push(...(url === "/v1/batch" ? [String(socket.localAddress)] : []));
+      const results = [{ status: 200, body: EXTENDED }];
+      response.end(JSON.stringify({ cluster_id: "c", ...ACQUIRED, results }));
+    }
+    isFrozen ||= url === "/v1/acquire";
+  });
+  const resolve = `process.getBuiltinModule("node:dns").lookup = (host, options, done) =>
+    setImmediate(done, null, ${JSON.stringify(IPS)}.map((address) => ({ address, family: 4 })));`;
+  const program = `${resolve}
+    const threads = process.getBuiltinModule("node:worker_threads");
+    threads.Worker = class extends threads.Worker {
+      constructor(source, options) { super(${JSON.stringify(resolve)} + source, options); }
+    };
+    const { Client } = await import(${JSON.stringify(new URL("../src/index.js", import.meta.url))});
+    await new Client("tenure.test:${port}", ${JSON.stringify(PATIENT)}).lease("s", "k", { leaseMs: 2000 });
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 30_000);`;
+  const child = execFile(process.execPath, ["--input-type=module", "--eval", program]);
+  context.after(() => child.kill("SIGKILL"));
+  assert.equal(await until(() => renewed[0] ?? false), IPS[1]);
+});
+
+function withdrawing(...steps: Step[]): Node {
+  const node = new Node(...steps);
+  node.answers["/v1/withdraw"] = () => respond(200, { outcome: "withdrawn" });
+  return node;
+}
+
+test("an attempt in doubt is withdrawn only after a confirmed ending", async () => {
+  const full = () => respond(507, { code: "storage_full", outcome: "refused" });
+  for (const [options, isRefused, expected] of [
+    [{ onError: "release" }, false, "release,withdraw"],
+    [{ onError: "abandon" }, false, "abandon,withdraw"],
+    [{ onError: "keep" }, false, "keep"],
+    [{ onError: "release" }, true, "release"],
+    [{ onError: "abandon" }, true, "abandon"],
+    [{ attempt: "mine" }, false, "release"],
+  ] as const) {
+    const node = withdrawing("lost");
+    Object.assign(node.answers, isRefused && { "/v1/release": full, "/v1/abandon": full });
+    const client = node.client({ log: { info: String, warn: String } });
+    await assert.rejects(client.once("s", "k", () => assert.fail("it failed"), options));
+    await client.close();
+    assert.equal(endingAt(node), expected);
+  }
+});
+
+test("a resend that finds a holder reports it, unless the attempt is supplied", async () => {
+  for (const [attempt, kind, withdrawals] of [
+    [undefined, AlreadyInProgress, 1],
+    ["mine", OutcomeUnknown, 0],
+  ] as const) {
+    const node = withdrawing("lost", respond(409, IN_PROGRESS));
+    const client = node.client();
+    await assert.rejects(client.lease("s", "k", { attempt }), kind);
+    await client.close();
+    assert.equal(node.bodies("/v1/withdraw").length, withdrawals);
+  }
+});
