@@ -3,7 +3,7 @@
 import argparse
 import signal
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 
 def row(name: str, cells: Iterable[str]) -> None:
@@ -30,14 +30,19 @@ def positive(text: str) -> int:
     return int(text)
 
 
-def parser_of(name: str, about: str, parts: Mapping[str, object]) -> argparse.ArgumentParser:
-    """A parser with --tenure and --parts. A part is its help, or has that as its docstring."""
+def some_of(names: Collection[str]) -> Callable[[str], list[str]]:
+    """The type of an option that takes some of these names, with commas."""
 
     def chosen(text: str) -> list[str]:
-        if unknown := set(text.split(",")) - set(parts):
-            raise argparse.ArgumentTypeError(f"{min(unknown)!r} is none of {', '.join(parts)}")
-        return text.split(",")
+        if unknown := set(text.split(",")) - set(names):
+            raise argparse.ArgumentTypeError(f"{min(unknown)!r} is none of {', '.join(names)}")
+        return list(dict.fromkeys(text.split(",")))
 
+    return chosen
+
+
+def parser_of(name: str, about: str, parts: Mapping[str, object]) -> argparse.ArgumentParser:
+    """A parser with --tenure and --parts. A part is its help, or has that as its docstring."""
     helps = {key: part if isinstance(part, str) else part.__doc__ for key, part in parts.items()}
     parser = argparse.ArgumentParser(
         f"scripts/bench --{name}",
@@ -46,7 +51,7 @@ def parser_of(name: str, about: str, parts: Mapping[str, object]) -> argparse.Ar
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--tenure", required=True, metavar="BIN", help="the binary of the nodes")
-    parser.add_argument("--parts", type=chosen, default=list(parts), metavar="PART,..")
+    parser.add_argument("--parts", type=some_of(parts), default=list(parts), metavar="PART,..")
     return parser
 
 

@@ -7,6 +7,7 @@ import os
 import socket
 import ssl
 import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -63,6 +64,10 @@ class Node:
     """The size of its disk, if it has one of its own."""
     tls: ssl.SSLContext | None = None
     headers: dict[str, str] = field(default_factory=dict)
+    launcher: Sequence[str] = ()
+    """The command that starts it on a machine of its own."""
+    told_http: str = ""
+    """The HTTP address that it advertises there."""
     _thread: threading.local = field(default_factory=threading.local)
 
     @classmethod
@@ -70,6 +75,10 @@ class Node:
         address, port = f"127.0.0.1:{free_port()}", free_port()
         peer = links.proxy(region, port) if links else port
         return cls(number, region, address, f"127.0.0.1:{port}", f"127.0.0.1:{peer}")
+
+    @property
+    def advertised(self) -> str:
+        return self.told_http or self.http
 
     def fetch(self, path: str, body: object = None) -> bytes:
         own = self._thread
@@ -121,9 +130,29 @@ class Store(contextlib.ExitStack):
             self._running = started.enter_context(contextlib.ExitStack())
             for node in self.nodes:
                 self.start(node)
-            until(f"{self.program} leads in {self.leader.region}", self.lead)
+            try:
+                until(f"{self.program} leads in {self.leader.region}", self._has_started)
+            except TimeoutError as error:
+                sys.exit("\n".join([f"bench: {error}", *map(self._stderr_of, self.nodes)]))
             self.push(started.pop_all())
         return self
+
+    def _has_started(self) -> bool:
+        for node in self.nodes:
+            if (code := self.processes[node.id].poll()) is not None:
+                sys.exit(f"bench: {self.program} has exited with {code}\n{self._stderr_of(node)}")
+        return self.lead()
+
+    def _log_of(self, node: Node) -> Path:
+        return self.folder / f"{node.id}.log"
+
+    def _stderr_of(self, node: Node) -> str:
+        lines = self._log_of(node).read_text(errors="replace").splitlines()
+        return "\n".join([f"The last lines of node {node.id}:", *lines[-20:]])
+
+    def client_variables(self) -> dict[str, str]:
+        """What its clients need in their environment."""
+        return {}
 
     def folder_of(self, node: Node) -> Path:
         return self.folder / str(node.id)
@@ -132,9 +161,9 @@ class Store(contextlib.ExitStack):
         if self.links:
             self.links.marks[self.mark(node).encode()] = node.region
         command = [self.program, *self.flags(node), f"--data-dir={self.folder_of(node)}"]
-        process = subprocess.Popen(
-            command, stderr=subprocess.DEVNULL, env=os.environ | self.variables
-        )
+        with self._log_of(node).open("ab") as log:
+            variables = os.environ | self.variables
+            process = subprocess.Popen([*node.launcher, *command], stderr=log, env=variables)
         self.processes[node.id] = self._running.enter_context(process)
         self._running.callback(process.kill)
 
@@ -189,9 +218,9 @@ class Tenure(Store):
         return f'"node_id":{node.id},'
 
     def flags(self, node: Node) -> list[str]:
-        first = [f"--bootstrap={first.id}={first.http},{first.peer}" for first in self.nodes]
+        first = [f"--bootstrap={it.id}={it.advertised},{it.peer}" for it in self.nodes]
         return [
-            *("server", f"--id={node.id}", f"--http={node.http}"),
+            *("server", f"--id={node.id}", f"--http={node.advertised}", f"--bind-http={node.http}"),
             *(f"--rpc={node.peer}", f"--bind-rpc={node.bound}"),
             *(f"--region={node.region}", f"--profile={self.profile}"),
             *(first if node in self.nodes else [f"--join=http://{self.leader.http}"]),
