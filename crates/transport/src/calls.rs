@@ -19,6 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tracing::debug;
 
 use crate::error::{ConnectionError, NotSent};
+use crate::reset::Reset;
 use crate::wire::{self, Broken, Frames, KEPT_BYTES, READ_BYTES};
 
 /// Most requests in flight. This is one less than the node allows, so that a liveness check always
@@ -39,8 +40,8 @@ const PLACE_BYTES: usize = 4 * 1024;
 /// A connection is congested while more than this many bytes wait for its socket.
 const CONGESTED_BYTES: usize = 32 * 1024;
 
-/// How many places a request takes: one, and one more for each full [`PLACE_BYTES`].
-pub(crate) fn places(ask: &Ask) -> u32 {
+/// How many places a request takes: one, and one more for each full 4 KiB.
+pub fn places(ask: &Ask) -> u32 {
     let size = match ask {
         Ask::Command { command, .. } => command.size(),
         Ask::Batch(commands) => commands.iter().map(Command::size).sum(),
@@ -55,6 +56,17 @@ pub(crate) fn places(ask: &Ask) -> u32 {
         | Ask::Quotas => 0,
     };
     places_for(size)
+}
+
+/// Whether a request only acquires, or is a liveness check. A withdrawal has the form of an acquire.
+fn may_be_discarded(ask: &Ask, extension: Option<&Extension>) -> bool {
+    let commands = match ask {
+        Ask::Command { command, .. } => std::slice::from_ref(command),
+        Ask::Batch(commands) => commands,
+        _ => return false,
+    };
+    !matches!(extension, Some(Extension::Withdraw { .. }))
+        && commands.iter().all(|command| command.acquire().is_some())
 }
 
 /// On whose behalf a request is sent.
@@ -146,6 +158,7 @@ where
             return Ok(frame);
         }
         frames.more().await?;
+        calls.lock().heard_at = Some(Instant::now());
         if let Some((_, come)) = frames.arriving().filter(|(size, _)| *size > READ_BYTES) {
             // An answer begins with the id of its request.
             let whose = codec::decode_beginning(come).ok();
@@ -226,6 +239,14 @@ pub(crate) struct State {
     question: Option<u64>,
     in_flight: HashMap<u64, InFlight>,
     pub(crate) broken: Option<Broken>,
+    /// When the last bytes arrived.
+    pub(crate) heard_at: Option<Instant>,
+    /// The highest id that has an answer. All requests up to it have reached the node.
+    answered: u64,
+    /// The id of the last request that is neither an acquire nor a liveness check.
+    must_arrive: u64,
+    /// Set once the connection's user has given it up.
+    pub(crate) reset: Option<Reset>,
 }
 
 #[derive(Debug)]
@@ -377,7 +398,10 @@ impl Calls {
             return Ok(());
         }
         let (frame, details) = wire::decode_extended::<ServerFrame, _>(frame)?;
-        let in_flight = self.lock().in_flight.remove(&frame.id);
+        let mut state = self.lock();
+        state.answered = state.answered.max(frame.id);
+        let in_flight = state.in_flight.remove(&frame.id);
+        drop(state);
         if let Some(call) = in_flight {
             let _ = call.answer.send(Ok((frame.opened(), details.unwrap_or_default())));
         }
@@ -389,6 +413,12 @@ impl Calls {
         self.lock().break_off(broken);
         self.places.close();
         self.drained.notify_waiters();
+    }
+
+    /// About how many bytes the requests in flight have beyond their first places.
+    pub(crate) fn bulk_bytes(&self) -> usize {
+        let taken = PLACES.saturating_sub(self.places.available_permits());
+        taken.saturating_sub(self.lock().in_flight.len()) * PLACE_BYTES
     }
 
     pub(crate) fn why_broken(&self) -> NotSent {
@@ -413,6 +443,9 @@ impl State {
         let Envelope { sender, trace, extension, offered, is_droppable } = envelope;
         self.last_id = self.last_id.wrapping_add(1);
         let id = self.last_id;
+        if !may_be_discarded(&ask, extension.as_ref()) {
+            self.must_arrive = id;
+        }
         if let Some(parent) = trace {
             // A trace is never too large for a frame.
             let _ = wire::push(&mut self.unsent, &ClientFrame::Trace { id, parent });
@@ -451,9 +484,17 @@ impl State {
         left.max(came.map(|(_, at)| at))
     }
 
+    /// Call this before the socket is dropped.
+    pub(crate) fn arm_reset(&self) {
+        if let Some(reset) = self.reset.as_ref().filter(|_| self.must_arrive <= self.answered) {
+            reset.arm();
+        }
+    }
+
     /// Ends every call. If the writer has taken nothing of a call's frame, the call counts as not
     /// sent.
     fn break_off(&mut self, broken: &Broken) {
+        self.arm_reset();
         let broken = self.broken.get_or_insert_with(|| broken.clone());
         for (_, call) in self.in_flight.drain() {
             let error = if call.starts_at < self.taken {

@@ -4,7 +4,10 @@
 //! are made together leave in one write. The task also reads the answers, in any order, and gives
 //! them to the calls.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use tenure_api::TraceParent;
@@ -25,6 +28,7 @@ use crate::calls::{
 use crate::dial::{DialError, DialTimeouts, Node, shake_hands, welcomed};
 use crate::error::{ConnectionError, NotSent};
 use crate::net::{Dialler, Socket};
+use crate::reset::Reset;
 use crate::wire::{Broken, Frames};
 
 /// Longest budget of a call. It only prevents overflows.
@@ -49,6 +53,21 @@ impl From<Duration> for Budget {
     }
 }
 
+/// Decides whether to give up a call whose answer is overdue. An answer that comes in time costs no
+/// allocation and no second timer.
+pub trait Watch: Sync {
+    /// After how long the answer is overdue.
+    fn delay(&self) -> Duration;
+
+    /// Is called once `delay` has passed since the send. When the future ends, the call ends with
+    /// [`ConnectionError::NoAnswer`].
+    fn give_up(
+        &self,
+        sent_at: Instant,
+        delay: Duration,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
+}
+
 /// One connection to a node. Calls share it by reference. Dropping it closes the socket.
 #[derive(Debug)]
 pub struct Connection {
@@ -57,6 +76,8 @@ pub struct Connection {
     credential: Option<Secret>,
     calls: Arc<Calls>,
     task: AbortHandle,
+    opened_at: Instant,
+    reset: Option<Reset>,
 }
 
 impl Connection {
@@ -104,10 +125,11 @@ impl Connection {
         let node = welcomed(address, wanted, welcome)?;
 
         let calls = Arc::new(Calls::new());
-        let served = Served(Arc::clone(&calls));
+        let (served, reset) = (Served(Arc::clone(&calls)), write.reset());
         let task = tokio::spawn(run(served, frames, write)).abort_handle();
         debug!(address, node_id = node.node_id, "connected");
-        Ok(Self { address: address.to_owned(), node, credential: hello.credential, calls, task })
+        let (address, credential) = (address.to_owned(), hello.credential);
+        Ok(Self { address, node, credential, calls, task, opened_at: Instant::now(), reset })
     }
 
     /// The build of the node.
@@ -192,7 +214,7 @@ impl Connection {
         ask: Ask,
         budget: impl Into<Budget>,
     ) -> Result<(ServerFrame, Vec<Detail>), ConnectionError> {
-        let made = self.exchange(places(&ask), || Some(ask), budget, envelope).await?;
+        let made = self.exchange(places(&ask), || Some(ask), budget, envelope, None).await?;
         // `make` always gives a request here, so there is an answer.
         made.ok_or(ConnectionError::NotSent(NotSent::Full))
     }
@@ -205,17 +227,23 @@ impl Connection {
         make: impl FnOnce() -> Option<Ask>,
         budget: impl Into<Budget>,
     ) -> Result<Option<ServerFrame>, ConnectionError> {
-        let made = self.exchange(places, make, budget, Sender::Own.into()).await?;
+        let made = self.exchange(places, make, budget, Sender::Own.into(), None).await?;
         Ok(made.map(|(frame, _)| frame))
     }
 
-    async fn exchange(
+    /// As [`Connection::call_late`] and [`Connection::call_with`] together. A [`Watch`] may end the
+    /// call before its budget is over.
+    ///
+    /// # Errors
+    /// The errors of [`Connection::call`].
+    pub async fn exchange(
         &self,
         places: u32,
         make: impl FnOnce() -> Option<Ask>,
         budget: impl Into<Budget>,
         mut envelope: Envelope,
-    ) -> Result<Option<Detailed>, ConnectionError> {
+        watch: Option<&dyn Watch>,
+    ) -> Result<Option<(ServerFrame, Vec<Detail>)>, ConnectionError> {
         let Budget { silence, whole } = budget.into();
         let deadline = Instant::now() + whole.min(BUDGET_MAX);
         let answered_by = deadline.min(Instant::now() + silence.min(BUDGET_MAX));
@@ -235,7 +263,7 @@ impl Connection {
         let is_large = is_large(places.num_permits());
         let _forget = Forget { calls: &self.calls, id, places: Some(places) };
         let moved = || self.calls.lock().moved(id, is_large);
-        let answer = hear(answer, moved, left, deadline).await;
+        let answer = hear(answer, moved, left, deadline, watch).await;
         if let Err(ConnectionError::NoAnswer) = answer {
             // Later calls may be too short to notice that the node is silent.
             self.calls.ask_for_life();
@@ -302,6 +330,31 @@ impl Connection {
         self.task.abort();
     }
 
+    /// Sends a liveness check, which has room even on a full connection. Its answer only shows in
+    /// [`Connection::heard_at`].
+    pub fn ask_for_life(&self) {
+        self.calls.ask_for_life();
+    }
+
+    /// When the last bytes from the node arrived.
+    #[must_use]
+    pub fn heard_at(&self) -> Instant {
+        self.calls.lock().heard_at.unwrap_or(self.opened_at)
+    }
+
+    /// About how many bytes the requests in flight have, not counting the first 4 KiB of each.
+    #[must_use]
+    pub fn bulk_bytes(&self) -> usize {
+        self.calls.bulk_bytes()
+    }
+
+    /// Makes a TCP connection end with a reset, so that a late acquire is not delivered after a
+    /// partition. If any other request may still be on its way by then, such as a complete, the
+    /// connection is closed normally.
+    pub fn reset_at_end(&self) {
+        self.calls.lock().reset.clone_from(&self.reset);
+    }
+
     /// The address that was dialled.
     #[must_use]
     pub fn address(&self) -> &str {
@@ -353,26 +406,43 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        self.calls.lock().arm_reset();
         self.task.abort();
     }
 }
 
-/// Waits for an answer until `deadline`, or until no part of the request or the answer has `moved`
-/// for `silence`.
+/// Waits for an answer until `deadline`, until no part of the request or the answer has `moved` for
+/// `silence`, or until the `watch` gives up.
 async fn hear(
     mut answer: AnswerReceiver,
     moved: impl Fn() -> Option<Instant>,
     silence: Duration,
     deadline: Instant,
+    watch: Option<&dyn Watch>,
 ) -> Result<Detailed, ConnectionError> {
-    let mut until = Instant::now() + silence;
+    let sent_at = Instant::now();
+    let mut until = sent_at + silence;
+    let mut watch = watch.map(|watch| (watch, watch.delay())).filter(|(_, delay)| *delay < silence);
+    let mut giving_up: Option<Pin<Box<dyn Future<Output = ()> + Send + '_>>> = None;
     loop {
-        match timeout_at(until.min(deadline), &mut answer).await {
-            Ok(Ok(answer)) => return answer,
-            // The task answers every call before it ends, so this happens only when the runtime
-            // shuts down.
-            Ok(Err(_)) => return Err(ConnectionError::Lost(Broken::Closed)),
-            Err(_) => {}
+        let answered = poll_fn(|context| match Pin::new(&mut answer).poll(context) {
+            // The task answers every call before it ends, so the channel closes only when the
+            // runtime shuts down.
+            Poll::Ready(sent) => {
+                Poll::Ready(sent.unwrap_or(Err(ConnectionError::Lost(Broken::Closed))))
+            }
+            Poll::Pending => match &mut giving_up {
+                Some(end) => end.as_mut().poll(context).map(|()| Err(ConnectionError::NoAnswer)),
+                None => Poll::Pending,
+            },
+        });
+        let next = watch.map_or(until, |(_, delay)| sent_at + delay);
+        if let Ok(answered) = timeout_at(next.min(deadline), answered).await {
+            return answered;
+        }
+        if let Some((watch, delay)) = watch.take() {
+            giving_up = Some(watch.give_up(sent_at, delay));
+            continue;
         }
         let later = moved().map(|moved| moved + silence).filter(|later| *later > until);
         until = later.filter(|_| until < deadline).ok_or(ConnectionError::NoAnswer)?;

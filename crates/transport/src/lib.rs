@@ -39,12 +39,13 @@ mod error;
 pub mod http;
 mod memory;
 mod net;
+mod reset;
 mod tcp;
 pub mod tls;
 pub mod wire;
 
-pub use calls::{Envelope, Sender, places_for};
-pub use connection::{Budget, Connection};
+pub use calls::{Envelope, Sender, places, places_for};
+pub use connection::{Budget, Connection, Watch};
 pub use dial::{DialError, DialTimeouts};
 pub use error::{ConnectionError, NotSent};
 pub use memory::Memory;

@@ -9,6 +9,8 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::reset::Reset;
+
 /// The future of a new connection.
 pub type Dialling<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
 /// The future of the IP addresses of a name.
@@ -53,6 +55,8 @@ pub struct WriteHalf(Writer);
 struct Writer {
     stream: Box<dyn AsyncWrite + Send + Sync + Unpin>,
     segment_bytes: usize,
+    /// Only the TCP connections that this side has dialled have one.
+    reset: Option<Reset>,
 }
 
 /// The maximum segment size on Ethernet, for connections that do not know their own.
@@ -64,6 +68,10 @@ impl WriteHalf {
     pub fn segment_bytes(&self) -> usize {
         self.0.segment_bytes
     }
+
+    pub(crate) fn reset(&self) -> Option<Reset> {
+        self.0.reset.clone()
+    }
 }
 
 impl Socket {
@@ -72,12 +80,18 @@ impl Socket {
         read: impl AsyncRead + Send + Sync + Unpin + 'static,
         write: impl AsyncWrite + Send + Sync + Unpin + 'static,
     ) -> Self {
-        let writer = Writer { stream: Box::new(write), segment_bytes: DEFAULT_SEGMENT };
+        let writer =
+            Writer { stream: Box::new(write), segment_bytes: DEFAULT_SEGMENT, reset: None };
         Self { read: ReadHalf(Box::new(read)), write: WriteHalf(writer) }
     }
 
     pub(crate) fn with_segment(mut self, bytes: usize) -> Self {
         self.write.0.segment_bytes = bytes;
+        self
+    }
+
+    pub(crate) fn with_reset(mut self, reset: Option<Reset>) -> Self {
+        self.write.0.reset = reset;
         self
     }
 }

@@ -12,11 +12,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
+use tokio::io::AsyncWrite;
+use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::net::{Accepting, Dialler, Dialling, Listener, Resolving, Socket};
+use crate::reset::{Reset, Resettable};
 
 /// How long a connection may be idle before the first keepalive probe.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -54,7 +57,9 @@ impl Dialler for Tcp {
             addresses.truncate(ADDRESSES);
             let socket = connect_any(addresses, TcpStream::connect).await?;
             tune(&socket)?;
-            Ok(socket.into())
+            let reset = Reset::default();
+            let socket = split(socket, |half| Resettable::new(half, reset.clone()));
+            Ok(socket.with_reset(Some(reset)))
         })
     }
 
@@ -103,16 +108,23 @@ impl Listener for TcpListener {
 
 impl From<TcpStream> for Socket {
     fn from(socket: TcpStream) -> Self {
-        #[cfg(unix)]
-        let segment = SockRef::from(&socket).tcp_mss().ok().filter(|bytes| *bytes > 0);
-        #[cfg(not(unix))]
-        let segment: Option<u32> = None;
-        let (read, write) = socket.into_split();
-        let socket = Self::new(read, write);
-        match segment {
-            Some(bytes) => socket.with_segment(bytes as usize),
-            None => socket,
-        }
+        split(socket, |half| half)
+    }
+}
+
+fn split<W>(socket: TcpStream, wrap: impl FnOnce(OwnedWriteHalf) -> W) -> Socket
+where
+    W: AsyncWrite + Send + Sync + Unpin + 'static,
+{
+    #[cfg(unix)]
+    let segment = SockRef::from(&socket).tcp_mss().ok().filter(|bytes| *bytes > 0);
+    #[cfg(not(unix))]
+    let segment: Option<u32> = None;
+    let (read, write) = socket.into_split();
+    let socket = Socket::new(read, wrap(write));
+    match segment {
+        Some(bytes) => socket.with_segment(bytes as usize),
+        None => socket,
     }
 }
 

@@ -400,9 +400,9 @@ async fn connect(
     name: ServerName<'static>,
     socket: Socket,
 ) -> io::Result<Socket> {
-    let segment = socket.write.segment_bytes();
+    let (segment, reset) = (socket.write.segment_bytes(), socket.write.reset());
     let connected = TlsConnector::from(config).connect(name, socket).await;
-    Ok(encrypted(connected.map_err(explain)?).with_segment(segment))
+    Ok(encrypted(connected.map_err(explain)?).with_segment(segment).with_reset(reset))
 }
 
 fn encrypted(stream: impl AsyncRead + AsyncWrite + Send + Sync + 'static) -> Socket {

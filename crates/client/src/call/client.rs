@@ -385,6 +385,14 @@ impl Client {
         &self,
         commands: Vec<Command>,
     ) -> Result<Vec<Result<Decided, CallError>>, CallError> {
+        Ok(self.send_batch(commands).await?.0)
+    }
+
+    /// As [`Client::batch`]. Also returns whether an earlier send may still arrive.
+    pub(crate) async fn send_batch(
+        &self,
+        commands: Vec<Command>,
+    ) -> Result<(Vec<Result<Decided, CallError>>, bool), CallError> {
         let ask = |_| Ask::Batch(commands.clone());
         let delivered = self.deliver(ask, Repeat::Named, Duration::ZERO).await?;
         let Reply::Batch(answers) = delivered.reply else { return Err(CallError::foreign()) };
@@ -396,7 +404,7 @@ impl Client {
             Ok(decided) => settle(command, decided, delivered.unsettled),
             Err(refusal) => Err(settle_refusal(refusal, delivered.unsettled)),
         });
-        Ok(settled.collect())
+        Ok((settled.collect(), delivered.unsettled))
     }
 
     /// Reads a record without acquiring it. Returns `None` if the record does not exist.
@@ -569,6 +577,7 @@ impl Client {
                 waits_until: waits_until.min(longest),
                 deadline: near_deadline.filter(|_| before.is_none()).unwrap_or(deadline),
                 send_timeout: self.shared.send_timeout,
+                is_repeatable: repeat != Repeat::Nameless,
             };
             let first = near.clone().filter(|_| before.is_none());
             let sent_at = Instant::now();

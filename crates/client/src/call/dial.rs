@@ -14,11 +14,12 @@ use tenure_api::handshake::{Hello, Role};
 use tenure_state_machine::Incarnation;
 use tenure_transport::wire::Broken;
 use tenure_transport::{Connection, DialError, Dialler};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::call::config::Config;
 use crate::call::credential::Credential;
 use crate::call::http::{self, Response};
+use crate::call::monitor::Monitor;
 
 /// What a secured node and nginx answer to plain text.
 const ONLY_TLS: [&str; 2] = ["this port speaks only TLS", "was sent to HTTPS port"];
@@ -33,6 +34,7 @@ pub(super) struct Connector {
     pub(super) config: Config,
     pub(super) credential: Credential,
     pub(super) has_connected: AtomicBool,
+    pub(super) monitor: Monitor,
     net: Arc<dyn Dialler>,
     /// The configured cluster, or that of the first node reached. Other clusters are refused.
     cluster_id: OnceLock<String>,
@@ -51,6 +53,7 @@ impl Connector {
             config,
             credential,
             has_connected: AtomicBool::new(false),
+            monitor: Monitor::default(),
             net,
             cluster_id,
             incarnation: Mutex::default(),
@@ -89,10 +92,13 @@ impl Connector {
     }
 
     pub(super) async fn dial_rpc(&self, address: &str) -> Dialled {
-        self.check(Connection::dial(&*self.net, address, self.hello(), self.config.dial).await?)
+        let began = Instant::now();
+        let dialled = Connection::dial(&*self.net, address, self.hello(), self.config.dial);
+        self.check(dialled.await?, began)
     }
 
     async fn upgrade(&self, address: &str) -> Dialled {
+        let began = Instant::now();
         let upgraded = async {
             let failed = |source| DialError::Connect { address: address.to_owned(), source };
             let mut socket = self.net.dial(address).await.map_err(failed)?;
@@ -108,7 +114,8 @@ impl Connector {
         let late = |_| DialError::Timeout { address: address.to_owned(), step, limit };
         let socket = timeout(limit, upgraded).await.map_err(late)??;
         self.upgrading.lock().insert(address.to_owned());
-        self.check(Connection::over(socket, address, self.hello(), self.config.dial.hello).await?)
+        let greeted = Connection::over(socket, address, self.hello(), self.config.dial.hello);
+        self.check(greeted.await?, began)
     }
 
     /// For an older node, or a gateway that drops upgrades: dials the RPC addresses that the node
@@ -147,7 +154,7 @@ impl Connector {
         Hello { credential, ..Hello::new(self.cluster_id.get().cloned(), Role::Client) }
     }
 
-    fn check(&self, connection: Connection) -> Dialled {
+    fn check(&self, connection: Connection, began: Instant) -> Dialled {
         let found = connection.cluster_id();
         let wanted = self.cluster_id.get_or_init(|| found.to_owned());
         if wanted != found {
@@ -159,6 +166,7 @@ impl Connector {
         }
         self.check_incarnation(&connection)?;
         self.has_connected.store(true, Ordering::Relaxed);
+        self.monitor.connected(&connection, began);
         Ok(Arc::new(connection))
     }
 

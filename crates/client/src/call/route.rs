@@ -6,26 +6,32 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use tenure_api::NodeAddress;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
 use crate::call::config::Config;
 use crate::call::dial::{Connector, is_unanswered};
 use crate::call::error::Obstacle;
+use crate::call::probes::Probes;
 use tenure_transport::{Connection, DialError, Dialler};
 
 /// The pause after a failed dial to the leader. It doubles with each further failure.
 const PROBE_PAUSE_MIN: Duration = Duration::from_secs(1);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How often a round dials a single endpoint again while its earlier dials are slow.
+const REDIALS: usize = 3;
 /// Most connections that a route opens because the others are full. Further calls queue.
 pub(crate) const CONNECTIONS: usize = 8;
 
 #[derive(Debug)]
 pub(crate) struct Route {
     pub(super) connector: Arc<Connector>,
+    pub(super) probes: Arc<Probes>,
     state: Mutex<State>,
     /// Locked while endpoints are dialled, so that callers without a connection share one round of
     /// dials.
@@ -39,7 +45,8 @@ struct State {
     full: Vec<Weak<Connection>>,
     /// The index of the endpoint to dial next.
     next: usize,
-    /// A leader's address from a refusal. It is not dialled yet.
+    /// The address to dial first: a leader that a refusal has named, or a node that has responded
+    /// while another was silent.
     leader: Option<String>,
     /// The leader that the last probe has not reached.
     unreachable: Option<Backoff>,
@@ -72,7 +79,8 @@ struct FailedRound {
 impl Route {
     pub(crate) fn new(config: Config, net: Arc<dyn Dialler>) -> Self {
         let connector = Arc::new(Connector::new(config, net));
-        Self { connector, state: Mutex::default(), round: tokio::sync::Mutex::default() }
+        let (state, round) = (Mutex::default(), tokio::sync::Mutex::default());
+        Self { connector, probes: Arc::default(), state, round }
     }
 
     /// Makes another route to the same cluster, with its own connections. Its first connection goes
@@ -80,7 +88,7 @@ impl Route {
     pub(crate) fn beside(self: &Arc<Self>) -> Self {
         let state = State { beside: Some(Arc::clone(self)), ..State::default() };
         let (state, round) = (Mutex::new(state), tokio::sync::Mutex::default());
-        Self { connector: Arc::clone(&self.connector), state, round }
+        Self { connector: Arc::clone(&self.connector), probes: Arc::default(), state, round }
     }
 
     pub(crate) fn endpoints(&self) -> &[String] {
@@ -93,8 +101,19 @@ impl Route {
 
     /// The current connection, if it is usable and not full.
     fn current(&self) -> Option<Arc<Connection>> {
-        let current = self.lock().current.clone();
-        current.filter(|c| self.connector.is_usable(c) && !c.is_full())
+        let current = self.lock().current.clone()?;
+        if self.connector.monitor.is_lost(&current) {
+            self.move_on(&current);
+            return None;
+        }
+        Some(current).filter(|c| self.connector.is_usable(c) && !c.is_full())
+    }
+
+    /// Whether calls have filled a connection that is still open.
+    pub(super) fn has_overflowed(&self) -> bool {
+        let state = self.lock();
+        state.current.as_ref().is_some_and(|current| current.is_full())
+            || state.full.iter().any(|full| full.strong_count() > 0)
     }
 
     /// Returns the current connection, or dials a new one before `deadline`.
@@ -122,17 +141,58 @@ impl Route {
             self.leave(&ended);
         }
         let began = Instant::now();
+        let last = match self.dial_candidates().await {
+            Ok(connection) => return Ok(connection),
+            Err(last) => last,
+        };
+        // A full connection is better than none. The call waits there until another call ends.
+        if let Some(full) = self.lock().current.clone().filter(|c| !c.is_closed()) {
+            return Ok(full);
+        }
+        let error = last.ok_or(Obstacle::NoEndpoints)?;
+        *round = Some(FailedRound { began, error: Arc::clone(&error) });
+        Err(Obstacle::Dial(error))
+    }
+
+    /// Dials the candidates in turn. A slow dial goes on beside the next, and the first to succeed
+    /// wins. If none does, returns the error that says most.
+    async fn dial_candidates(&self) -> Result<Arc<Connection>, Option<Arc<DialError>>> {
+        let mut candidates = self.candidates().into_iter();
+        // A balancer or a DNS name may lead to another node each time.
+        let mut redials = match self.endpoints() {
+            [only] => vec![(only.clone(), Some(0)); REDIALS],
+            _ => Vec::new(),
+        };
+        // The node of a region that is cut off would win every race. And a single endpoint whose
+        // connections are full is slow because it is busy.
+        let is_busy = !redials.is_empty() && self.has_overflowed();
+        let races = self.connector.config.region.is_none() && !is_busy;
+        let delay = self.connector.monitor.dial_delay();
+        let (mut dials, mut is_slow) = (FuturesUnordered::new(), false);
         let mut last: Option<Arc<DialError>> = None;
-        for (address, endpoint) in self.candidates() {
-            self.trying(endpoint);
-            match self.connector.dial(&address).await {
-                Ok(connection) => {
+        loop {
+            let next = candidates.next().or_else(|| redials.pop_if(|_| is_slow));
+            if let Some((address, endpoint)) = next {
+                self.trying(endpoint);
+                dials.push(async move { (self.connector.dial(&address).await, address, endpoint) });
+            }
+            let has_more = candidates.len() + redials.len() > 0;
+            let ended = tokio::select! {
+                biased;
+                ended = dials.next() => Some(ended),
+                () = head_start(delay), if races && has_more => None,
+            };
+            is_slow = ended.is_none();
+            match ended {
+                None => {}
+                Some(None) => return Err(last),
+                Some(Some((Ok(connection), address, endpoint))) => {
                     // If the endpoint has named another address, `trying` has moved on already: the
                     // next round begins with another endpoint.
                     let endpoint = endpoint.filter(|_| connection.address() == address);
                     return Ok(self.take(connection, endpoint));
                 }
-                Err(error) => {
+                Some(Some((Err(error), ..))) => {
                     debug!(%error, "an endpoint is not responding");
                     // A bad certificate says more than a node that is down. But that node may come
                     // back, so no error is kept that would end the call.
@@ -149,13 +209,6 @@ impl Route {
                 }
             }
         }
-        // A full connection is better than none. The call waits there until another call ends.
-        if let Some(full) = self.lock().current.clone().filter(|c| !c.is_closed()) {
-            return Ok(full);
-        }
-        let error = last.ok_or(Obstacle::NoEndpoints)?;
-        *round = Some(FailedRound { began, error: Arc::clone(&error) });
-        Err(Obstacle::Dial(error))
     }
 
     /// If the current connection is full: an earlier one to its node that has room again, or else
@@ -211,7 +264,7 @@ impl Route {
         if let Some(endpoint) = endpoint {
             state.next = endpoint;
         }
-        state.current = Some(Arc::clone(&connection));
+        (state.current, state.leader) = (Some(Arc::clone(&connection)), None);
         connection
     }
 
@@ -221,6 +274,17 @@ impl Route {
         if state.current.as_ref().is_some_and(|current| Arc::ptr_eq(current, connection)) {
             state.current = None;
             self.pass_over(&mut state, connection.address());
+        }
+    }
+
+    /// As [`Route::leave`], for a node that is silent or has been replaced as the leader. The next
+    /// call goes to the address that has shown this.
+    pub(super) fn move_on(&self, connection: &Arc<Connection>) {
+        self.leave(connection);
+        let responsive = self.connector.monitor.responsive();
+        let mut state = self.lock();
+        if state.current.is_none() {
+            state.leader = responsive;
         }
     }
 
@@ -284,5 +348,13 @@ impl Route {
                 state.unreachable = Some(Backoff { address, since: Instant::now(), pause });
             }
         }
+    }
+}
+
+/// Sleeps in steps, so that a stall of the runtime uses up only one of them.
+async fn head_start(delay: Duration) {
+    const STEPS: u32 = 5;
+    for _ in 0..STEPS {
+        sleep(delay / STEPS).await;
     }
 }

@@ -13,7 +13,10 @@ use tokio::time::Instant;
 use crate::call::error::Obstacle;
 use crate::call::route::Route;
 use crate::call::settle::{asked_pause, may_commit};
-use tenure_transport::{Budget, Connection, ConnectionError, Envelope, NotSent, Sender};
+use crate::call::watch::Watched;
+use tenure_transport::{
+    Budget, Connection, ConnectionError, Envelope, NotSent, Sender, Watch, places,
+};
 
 /// The client leaves a node that has not answered for this long. A shorter silence may come from a
 /// long distance or a slow disk. In that case the connection itself checks whether the node is
@@ -57,6 +60,8 @@ pub(crate) struct SendLimits {
     /// How long a node may be silent, not counting the wait. It is not silent while a large frame
     /// moves.
     pub(crate) send_timeout: Duration,
+    /// Whether the send may be given up early, because its request can be repeated.
+    pub(crate) is_repeatable: bool,
 }
 
 /// Sends a request once, to `near` or else by the route. `ask` makes it from the wait that is left.
@@ -78,8 +83,16 @@ pub(crate) async fn send(
     let budget = Budget { silence, whole: limits.deadline.saturating_duration_since(now) };
     let mut envelope = Envelope::from(Sender::Own);
     (envelope.trace, envelope.extension) = (trace, extension);
-    match connection.call_with(envelope, ask(wait), budget).await {
+    let is_wait = !wait.is_zero();
+    let watched = Watched { route, connection: &connection, sent_at: now, is_wait };
+    let watch = limits.is_repeatable.then_some::<&dyn Watch>(&watched);
+    let sending = {
+        let ask = ask(wait);
+        connection.exchange(places(&ask), || Some(ask), budget, envelope, watch)
+    };
+    match sending.await.and_then(|made| made.ok_or(ConnectionError::NotSent(NotSent::Full))) {
         Ok((frame, details)) => {
+            watched.answered(&frame);
             route.heard(&connection, frame.leader.as_ref());
             let reply = frame.reply.map_err(|refusal| {
                 let failure = refused(route, &connection, refusal);
@@ -113,9 +126,12 @@ pub(crate) async fn send_late(
         Some(near) => near,
         None => route.connection(Instant::now() + connect).await.map_err(Failure::unsent)?,
     };
-    match connection.call_late(places, make, budget).await {
+    let sent_at = Instant::now();
+    let watched = Watched { route, connection: &connection, sent_at, is_wait: false };
+    match connection.exchange(places, make, budget, Sender::Own.into(), Some(&watched)).await {
         Ok(None) => Ok(None),
-        Ok(Some(frame)) => {
+        Ok(Some((frame, _))) => {
+            watched.answered(&frame);
             route.heard(&connection, frame.leader.as_ref());
             frame.reply.map(Some).map_err(|refusal| refused(route, &connection, refusal))
         }
@@ -184,6 +200,7 @@ fn failed(
         ConnectionError::NoAnswer if is_silent => {
             // The connection is half open, or the node is stopped or blocked. The next call uses
             // another node. Calls in flight may still get an answer.
+            connection.reset_at_end();
             route.leave(connection);
         }
         ConnectionError::NoAnswer => {}

@@ -79,7 +79,7 @@ struct State {
     is_recorded: bool,
     /// Set if the call has returned early.
     pending: Option<Permit>,
-    /// What follows a release.
+    /// What follows a release or an abandon.
     withdrawal: Option<Box<Withdrawal>>,
 }
 
@@ -114,8 +114,8 @@ impl Hold {
         self.state.lock().on_drop = cause;
     }
 
-    /// A late copy of the acquire could take the record again once it is released.
-    pub(crate) fn withdraw_after_release(&self, withdrawal: Withdrawal) {
+    /// A late copy of the acquire could take the record again once the lease has ended.
+    pub(crate) fn withdraw_after_ending(&self, withdrawal: Withdrawal) {
         self.state.lock().withdrawal = Some(Box::new(withdrawal));
     }
 
@@ -436,10 +436,17 @@ impl EndingSender {
         if let ReleaseOutcome::LeaseLost(lost) = &outcome {
             self.refused(lost);
         }
+        if outcome == ReleaseOutcome::Released || self.held.terms.is_lock {
+            self.withdraw();
+        }
+        Ok(outcome)
+    }
+
+    /// Only for a lease that has ended: the withdrawal of a held lease would erase its record.
+    fn withdraw(&self) {
         if let Some(withdrawal) = self.withdrawal.clone() {
             withdrawal.start(&Handle::current());
         }
-        Ok(outcome)
     }
 
     /// The holder may learn only from its ending that another has taken over.
@@ -458,6 +465,10 @@ impl EndingSender {
                 Err(CallError::Refused(Refusal::VersionNotFinalized { .. })) => Ok(Ending::Keep),
                 Ok((AbandonOutcome::LeaseLost(lost), _)) => {
                     self.refused(&lost);
+                    Ok(ending)
+                }
+                Ok((AbandonOutcome::Abandoned, _)) => {
+                    self.withdraw();
                     Ok(ending)
                 }
                 abandoned => abandoned.map(|_| ending),

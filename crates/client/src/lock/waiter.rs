@@ -66,11 +66,7 @@ impl Waiter {
             Ok(leased) => leased,
             Err(error) => return Err((error, own)),
         };
-        if let (Leased::Held(lease), Some(withdrawal), true) =
-            (&leased, own.deferred(), has_stray_send)
-        {
-            lease.hold.withdraw_after_release(withdrawal);
-        }
+        own.resolved(&leased, has_stray_send);
         Ok(leased)
     }
 }

@@ -52,13 +52,13 @@ pub(super) async fn acquire_batch(
             (acquires.iter().map(own).collect(), asking.tracked(&in_doubt));
         let answers = tokio::select! {
             biased;
-            true = look_up(&asking, &acquires, &known) => Ok(Vec::new()),
-            answers = batching.batch(acquires.iter().map(command).collect()) => answers,
+            true = look_up(&asking, &acquires, &known) => Ok((Vec::new(), false)),
+            answers = batching.send_batch(acquires.iter().map(command).collect()) => answers,
         };
-        let (answers, outage) = match answers {
+        let ((answers, was_resent), outage) = match answers {
             Ok(answers) => (answers, None),
-            Err(CallError::Refused(_)) => (Vec::new(), None),
-            Err(error) => (Vec::new(), Some(error)),
+            Err(CallError::Refused(_)) => (Default::default(), None),
+            Err(error) => (Default::default(), Some(error)),
         };
         let asked = answers.iter().filter_map(|answer| match answer {
             Err(CallError::Refused(refusal))
@@ -95,10 +95,9 @@ pub(super) async fn acquire_batch(
                                 .await?
                         }
                     };
-                    granting
-                        .leased(name, fingerprint, terms, answered)
-                        .await
-                        .inspect(|_| own.resolved())
+                    let has_stray_send = was_resent || answered.has_stray_send;
+                    let leased = granting.leased(name, fingerprint, terms, answered).await;
+                    leased.inspect(|leased| own.resolved(leased, has_stray_send))
                 }
             });
         join_all(each).await

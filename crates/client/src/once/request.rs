@@ -16,7 +16,7 @@ use crate::events::{Event, Events};
 use crate::lease::ending::Cause;
 use crate::lease::held::Terms;
 use crate::lock::waiter::Waiter;
-use crate::once::acquire::{Unclaimed, Work, ask};
+use crate::once::acquire::{Answered, Unclaimed, Work, ask};
 use crate::once::leased::{LeaseError, Leased};
 use crate::once::withdrawal::OwnAttempt;
 use crate::value::key::Key;
@@ -239,8 +239,10 @@ impl LeaseRequest {
         let (own, has_left) = (OwnAttempt::new(&client, &acquire, limit, wait), Arc::default());
         let asked = ask(client.until(&has_left).tracked(&own.in_doubt), acquire, limit, wait);
         let granting = client.clone();
-        let granted = move |answered| async move {
-            granting.leased(name, fingerprint, terms, answered).await.inspect(|_| own.resolved())
+        let granted = move |answered: Answered| async move {
+            let has_stray_send = answered.has_stray_send;
+            let leased = granting.leased(name, fingerprint, terms, answered).await;
+            leased.inspect(|leased| own.resolved(leased, has_stray_send))
         };
         let work: Work<_> = if wait.is_zero() {
             Box::pin(async move { granted(asked.await?).await })

@@ -1,4 +1,4 @@
-//! Cleans up after an acquire that was given up with an unknown outcome.
+//! Cleans up after an acquire that had a send with an unknown outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +12,7 @@ use tracing::{debug, warn};
 use crate::call::client::{Client, SEND_WAIT_MAX};
 use crate::call::error::CallError;
 use crate::lease::background::Ticket;
+use crate::once::leased::Leased;
 
 /// A withdrawal gets at least this long, however short the timeout of its call was.
 const SHORTEST_LIMIT: Duration = Duration::from_secs(1);
@@ -54,14 +55,13 @@ impl OwnAttempt {
         }
     }
 
-    /// There is nothing to withdraw: a guard has the lease, or the record is complete.
-    pub(crate) fn resolved(mut self) {
-        self.withdrawal = None;
-    }
-
-    /// Leaves the withdrawal to the caller.
-    pub(crate) fn deferred(mut self) -> Option<Withdrawal> {
-        self.withdrawal.take()
+    /// A guard has the lease, or the record is complete. If an earlier send may still arrive, the
+    /// guard withdraws the attempt after its release or abandon.
+    pub(crate) fn resolved(mut self, leased: &Leased, has_stray_send: bool) {
+        let withdrawal = self.withdrawal.take().filter(|_| has_stray_send);
+        if let (Leased::Held(lease), Some(withdrawal)) = (leased, withdrawal) {
+            lease.hold.withdraw_after_ending(withdrawal);
+        }
     }
 }
 

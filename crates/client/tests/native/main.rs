@@ -20,6 +20,7 @@ mod many;
 #[path = "../../../transport/tests/played/mod.rs"]
 mod node;
 mod once;
+mod silent;
 mod timing;
 mod with_source;
 mod withdrawals;

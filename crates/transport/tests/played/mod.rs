@@ -124,7 +124,11 @@ impl PlayedNode {
         Self::listening(net.listen(address), address.to_owned(), welcome(CLUSTER, 1))
     }
 
-    fn listening(listener: Box<dyn Listener>, address: String, welcome: Welcome) -> Self {
+    pub(crate) fn listening(
+        listener: Box<dyn Listener>,
+        address: String,
+        welcome: Welcome,
+    ) -> Self {
         let (seen_sender, seen) = unbounded_channel();
         let task = tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
