@@ -273,7 +273,7 @@ fn recorded_output_is_printed_as_it_was() {
 #[test]
 fn the_crontab_line_of_the_manual_works() {
     let bench = Bench::start();
-    let page = include_str!("../../docs/use/cron.md");
+    let page = include_str!("../../docs/use/run.md");
     let line = page.lines().find_map(|line| line.trim().strip_prefix("0 3 * * *")).unwrap();
     let mut command = String::new();
     for part in line.trim().split('%') {

@@ -578,12 +578,12 @@ for purpose in sslserver sslclient; do
 done
 ";
 
-/// The example cluster, with the certificates of the page on your own CA.
+/// The example cluster, with the certificates of the section on your own CA.
 fn with_own_ca() -> Machines {
-    let (machines, page) = (Machines::new(), document("own-ca.md"));
+    let (machines, page) = (Machines::new(), document("certificates.md"));
     let example = &example_cluster()[0];
     let (init, start) = example.split_at(example.find("for n in").unwrap());
-    let sign = blocks(&page, "## With OpenSSL").concat();
+    let sign = blocks(&page, "### With OpenSSL").concat();
     machines.run(&format!("{init}{OWN_CA}{sign}{VERIFY}{start}"));
     machines.wait_for_leader();
     machines.run(&format!("{}tenure cluster status", access()));
@@ -709,7 +709,8 @@ fn ten_thousand_stalled_handshakes_keep_no_client_out() {
     }
 }
 
-/// Each heading of the runbook, and the commands that bring its symptom about.
+/// Each heading of the runbook, each loss in the page on disaster recovery, and the commands that bring
+/// its symptom about.
 const SYMPTOMS: [(&str, &str); 12] = [
     ("There is no leader", "stop 2; stop 3"),
     ("A disk is almost full", "fill 1"),
@@ -749,6 +750,11 @@ fn a_result_outlives_every_page_of_the_runbook() {
     let machines = Machines::new();
     machines.start();
     let (runbook, access) = (document("runbook.md"), access());
+    // That section only links to the three losses.
+    let (runbook, _) = runbook.split_once("\n## A disk is lost\n").unwrap();
+    let recovery = document("disaster-recovery.md");
+    let (losses, _) = recovery.split_once("\n## After a restore or recovery\n").unwrap();
+    let runbook = format!("{runbook}{}", &losses[losses.find("\n## ").unwrap()..]);
     assert_eq!(runbook.matches("\n## ").count(), SYMPTOMS.len());
     let send = format!("{access}tenure run --scope mail --key order-1 -- echo sent");
     machines.run(&send);

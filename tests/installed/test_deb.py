@@ -58,7 +58,7 @@ def test_deploy_upgrade_back_up_and_restore(operator):
     operator.run("ssh 10.0.0.1 'cat /var/lib/tenure-backup/*.backup' > tenure.backup")
     for host in FIRST_SITE:
         operator.run(f"ssh {host} 'systemctl stop tenure; rm -r /var/lib/tenure/data'")
-    operator.run(*blocks("runbook.md", "All disks are lost"))
+    operator.run(*blocks("disaster-recovery.md", "All disks are lost"))
     operator.until("tenure cluster health")
     assert_replays(operator)
 

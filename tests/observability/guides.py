@@ -173,7 +173,7 @@ def payments(run: Run) -> None:
     assert page.ship("order-3") == "first"
 
 
-def migrate(run: Run) -> None:
+def keys(run: Run) -> None:
     page = run()
     page.redis.mset({f"done:order-{n}": json.dumps({"mail": n}) for n in range(3)})
     page.copy_results("mails", ttl=3600)
@@ -240,7 +240,7 @@ def agents(run: Run) -> None:
     assert page.open_ticket.func("the printer, in other words", repeat) == "printer"
 
 
-GUIDES = (agents, locks, middleware, migrate, payments, queues, webhooks)
+GUIDES = (agents, keys, locks, middleware, payments, queues, webhooks)
 CHECKS = {check.__name__: check for check in GUIDES}
 CHECKS |= {"receipts": receipts_guide, "existing-application": existing_application}
 CHECKS["README"] = readme

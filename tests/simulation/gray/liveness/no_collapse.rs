@@ -66,7 +66,7 @@ impl Case {
                 let work = any(results(1 << random_range(14..=18)));
                 (Target::All, slow_disk(random_range(300..=400), 0), either, work)
             }
-            // `docs/operate/overload.md` has the limits: slower links, and the responses to batches.
+            // `docs/operate/sizing.md` has the limits: slower links, and the responses to batches.
             1 => {
                 let bytes_per_second = random_range(500_000..2_000_000);
                 let thin = LinkFault::Thin { bytes_per_second, queue: ms(random_range(20..100)) };
