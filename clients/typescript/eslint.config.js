@@ -3,7 +3,7 @@ import { defineConfig, globalIgnores } from "eslint/config";
 import typescript from "typescript-eslint";
 
 export default defineConfig(
-  globalIgnores(["build", "dist", "src/lease/thread/source.ts", "**/*.js"]),
+  globalIgnores(["build", "dist", "src/lease/thread/source.ts", "**/*.{js,mjs}"]),
   js.configs.recommended,
   typescript.configs.strictTypeChecked,
   typescript.configs.stylisticTypeChecked,

@@ -26,15 +26,17 @@ ADDRESSES = {
 FINGERPRINTS = {
     "wait=5": "fingerprint=orders.fingerprint(order)",
     "ttl=7 * DAY": "fingerprint=lambda it: orders.fingerprint(json.loads(it.value()))",
-    "(order, lease), { waitMs: 5000": "fingerprint: await orders.fingerprint(order)",
-    "(job.data, lease), { waitMs: 5000": "fingerprint: await orders.fingerprint(job.data)",
+    "order.id, action, { waitMs: 5000": "fingerprint: await orders.fingerprint(order)",
+    "job.data.id, action, { waitMs: 5000": "fingerprint: await orders.fingerprint(job.data)",
     "WithWait(5*time.Second)": "order.Fingerprint()",
 }
 """The last option of each recipe's call, and the fingerprint that a reader would add."""
 
 
 def recipe(file):
-    """The block of the manual that begins with this name."""
+    """The example to which the manual links, or else its block that begins with this name."""
+    if linked := re.search(rf"\]\(([\w./]+/{re.escape(file)})\)", MANUAL):
+        return (ROOT / "docs/use" / linked[1]).read_text()
     return re.search(rf"(?ms)^```\w+\n(?:#|//) {re.escape(file)}\n(.*?)^```", MANUAL)[1]
 
 

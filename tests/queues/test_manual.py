@@ -1,4 +1,4 @@
-"""The recipes that need a compiler are files here. The manual shows the same code."""
+"""The recipes that need a compiler are files here. The manual links or shows that code."""
 
 import re
 import textwrap
@@ -7,12 +7,12 @@ from consumers import HERE, ROOT, recipe
 
 
 def test_go():
-    assert recipe("main.go") == (HERE / "go/main.go").read_text().replace("\t", "    ")
+    assert recipe("main.go") == (HERE / "go/main.go").read_text()
 
 
 def test_spring():
     source = (HERE / "spring/src/main/java/queues/OrderListener.java").read_text()
-    assert source.endswith(recipe("OrderListener.java"))
+    assert source == recipe("OrderListener.java")
 
 
 def test_spring_batch():

@@ -1,0 +1,42 @@
+"""An SQS consumer that packs each order once.
+
+`parse` and `pack` are your code. docs/use/queues.md has the broker's settings.
+"""
+
+import logging
+import signal
+import threading
+
+import boto3
+from orders import pack, parse
+from tenure import Client, FingerprintMismatch, RetryLater
+
+log = logging.getLogger(__name__)
+stopping = threading.Event()
+signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+sqs = boto3.resource("sqs")
+queue, dead = (sqs.get_queue_by_name(QueueName=name) for name in ("orders", "orders-dead"))
+timeout = int(queue.attributes["VisibilityTimeout"])
+
+
+def handle(message):
+    order = parse(message.body)
+    while not stopping.is_set():
+        try:
+            client.consume("packing", order["id"], lambda: pack(order), wait=5)
+            return message.delete()
+        except RetryLater:
+            message.change_visibility(VisibilityTimeout=timeout)
+    message.change_visibility(VisibilityTimeout=0)
+
+
+with Client() as client:
+    while not stopping.is_set():
+        for message in queue.receive_messages(WaitTimeSeconds=5):
+            try:
+                handle(message)
+            except FingerprintMismatch:
+                dead.send_message(MessageBody=message.body)
+                message.delete()
+            except Exception:
+                log.exception("an order has failed")
