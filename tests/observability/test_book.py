@@ -7,6 +7,7 @@ guides.py has the stand-ins and assertions that the Python examples leave out.
 import os
 import re
 import shlex
+import shutil
 import socket
 import subprocess
 import sys
@@ -126,8 +127,8 @@ def test_the_pages_that_programs_name_exist():
 
 
 def edit(folder, language, code):
-    """A Python block is a whole file, and begins with its name. A diff replaces a line."""
-    if language == "python":
+    """A block of code is a whole file, and begins with its name. A diff replaces a line."""
+    if language != "diff":
         (folder / code.split()[1]).write_text(code)
         return
     old, new = (line[1:] for line in code.splitlines())
@@ -140,8 +141,8 @@ def test_the_tutorial_prints_what_it_shows(dev):
     cluster.env["PATH"] = f"{Path(sys.executable).parent}:{cluster.env['PATH']}"
     text = TUTORIAL.read_text()
     serve = [*shlex.split(re.search(r"(gunicorn --.*) &", text)[1]), "--no-control-socket"]
-    blocks = re.findall(r"(?ms)^```(python|diff|console)\n(.*?)^```", text)
-    assert blocks[-1][1].startswith("$ tenure chaos")
+    blocks = re.findall(r"(?ms)^```(python|bash|diff|console)\n(.*?)^```", text)
+    assert blocks[-1][1].startswith("$ sh crash-test.sh")
     # Requests queue at this socket until a server has loaded the current files.
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address, fd = f"127.0.0.1:{listener.getsockname()[1]}", listener.fileno()
@@ -157,3 +158,15 @@ def test_the_tutorial_prints_what_it_shows(dev):
             if server is None and "curl" in code:
                 server = cluster.start(*serve, f"--bind=fd://{fd}", pass_fds=[fd])
             check_transcript(cluster, code.replace("localhost:8000", address), subprocess.STDOUT)
+
+
+def test_the_tutorials_service_passes_the_manuals_chaos(dev):
+    cluster = dev("--nodes=1", PYTHONPATH=str(ROOT / "clients/python/src"))
+    cluster.env["PATH"] = f"{Path(sys.executable).parent}:{cluster.env['PATH']}"
+    for code in re.findall(r"(?ms)^```python\n(.*?)^```", TUTORIAL.read_text()):
+        edit(cluster.folder, "python", code)
+    shutil.copy(ROOT / "clients/python/examples/chaos_load.py", cluster.folder)
+    page = (ROOT / "docs/use/testing.md").read_text()
+    command = re.search(r"tenure chaos .* chaos_load\.py", page)[0]
+    shown = "…\n repeated      0\n…\n steals        …\n verdict       valid\n wrong         0"
+    check_transcript(cluster, f"$ {command}\n{shown}", subprocess.STDOUT)
