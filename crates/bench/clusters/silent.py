@@ -36,8 +36,8 @@ WRAPPERS = {
     "run": Wrapper("run", "run"),
 }
 DEFAULT_CLIENTS = [name for name in WRAPPERS if name not in ("asyncio", "gevent")]
-RATE, RATE_OF_RUN = 30, 10
-"""Calls per second. Each call of `tenure run` starts two processes."""
+RATE, RATE_OF_RUN = 30, 3
+"""Calls per second. Each call of `tenure run` starts processes, which delays all other clients."""
 LEASES_MS = (2000, 2500, 3000, 4000, 5000, 6000, 8000, 10_000)
 HOLD = 4.5
 """Seconds after the fault in which each of these leases needs a heartbeat."""
@@ -96,7 +96,7 @@ class Program:
         self, stage: Stage, client: str, cluster: Any, *, holds: bool = False, **settings: int
     ) -> None:
         self.client, self._holds = client, holds
-        self._inbox = Inbox()
+        self._inbox, self._numbers = Inbox(), itertools.count()
         scenario = {"client": {} if holds else settings, "serve": settings if holds else {}}
         scope = f"{client}-{uuid.uuid4().hex[:8]}"
         self._caller = stage.caller(WRAPPERS[client], cluster, self._inbox, scope, scenario)
@@ -120,7 +120,7 @@ class Program:
                 self._changed.notify_all()
 
     def start(self, **options: int) -> None:
-        key = f"k{len(self._began)}"
+        key = f"k{next(self._numbers)}"
         self._began[key] = time.monotonic()
         self._caller.start(key, {"key": key, "lease_ms": 30_000, **options})
 
@@ -233,11 +233,16 @@ class Round:
     def _holders(self, client: str) -> list[Program]:
         # The lease of the proxy is a setting of its process.
         groups = [[ms] for ms in LEASES_MS] if client == "proxy" else [list(LEASES_MS)]
+        count = len(LEASES_MS)
         holders = [self._program(client, holds=True, lease_ms=group[0]) for group in groups]
         for holder, group in zip(holders, groups, strict=True):
             for lease_ms in group:
                 holder.start(lease_ms=lease_ms)
-        until("all leases are held", lambda: sum(len(it.gates) for it in holders) == len(LEASES_MS))
+        try:
+            until("all leases are held", lambda: sum(len(it.gates) for it in holders) == count, 10)
+        except TimeoutError:
+            errors = ", ".join({holder.error for holder in holders})
+            raise Disturbed(f"{client} did not get all leases: {errors}") from None
         return holders
 
     def _steady_calls(self, fault: Fault) -> dict[tuple[Row, str], Figure]:
@@ -253,6 +258,9 @@ class Round:
             time.sleep(random.uniform(0.5, 0.7))
             spread()
             began = self._inject(fault)
+            # At any rate, one call waits for the whole gap.
+            for program in programs:
+                program.start()
             time.sleep(AFTER)
         finally:
             done.set()
