@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from command import header, row
 from machines import CLIENTS, NAME
 from runner.catalog import Wrapper
+from runner.command import Command
 from runner.inbox import Inbox, Report
 from runner.stage import Stage
 from stores import Node, Store, until
@@ -150,6 +151,9 @@ class Program:
 
     def close(self) -> None:
         self.let_go()
+        if isinstance(self._caller, Command):
+            # Without its cluster, it would try to store its result for minutes.
+            self._caller.kill()
         self._caller.close()
 
 

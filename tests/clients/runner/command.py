@@ -122,6 +122,10 @@ class Command(Caller):
     def cancel(self, call: str) -> None:
         self._processes[call].terminate()
 
+    def kill(self) -> None:
+        for process in self._processes.values():
+            process.kill()
+
     def close(self) -> None:
         threading.Thread(target=self._close, daemon=True).start()
 
