@@ -186,7 +186,7 @@ async fn a_credential_expires_at_a_follower_that_is_cut_off_together_with_its_le
     // The second round covers an entry that was still being applied in the first.
     for _ in 0..2 {
         cluster.clocks.advance(MINUTE);
-        let advanced = std::time::Instant::now();
+        let advanced = tokio::time::Instant::now();
         eventually("the follower has the leader's capped time", async || {
             let metrics = cluster.node(leader).raft().metrics().borrow_watched().clone();
             let sent = (*metrics.heartbeat?.get(&followers[0])?)?;
