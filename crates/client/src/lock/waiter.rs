@@ -66,7 +66,7 @@ impl Waiter {
             Ok(leased) => leased,
             Err(error) => return Err((error, own)),
         };
-        own.resolved(&leased, has_stray_send);
+        leased.resolve(own, has_stray_send);
         Ok(leased)
     }
 }

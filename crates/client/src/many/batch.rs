@@ -97,7 +97,7 @@ pub(super) async fn acquire_batch(
                     };
                     let has_stray_send = was_resent || answered.has_stray_send;
                     let leased = granting.leased(name, fingerprint, terms, answered).await;
-                    leased.inspect(|leased| own.resolved(leased, has_stray_send))
+                    leased.inspect(|leased| leased.resolve(own, has_stray_send))
                 }
             });
         join_all(each).await

@@ -4,6 +4,7 @@ use tenure_state_machine::{Fingerprint, Holder, Invalid, LeaseLost, Replay, Toke
 
 use crate::call::error::CallError;
 use crate::lease::guard::Lease;
+use crate::once::withdrawal::OwnAttempt;
 
 /// The outcome of a request for a lease.
 ///
@@ -16,6 +17,17 @@ pub enum Leased<L = Lease> {
     /// The action has run before, and must not run again. The payload, if any, is the stored result
     /// or a [`NotKept`](crate::NotKept) marker.
     Replay(Replay),
+}
+
+impl Leased {
+    /// Takes over the attempt that has led to this outcome. If an earlier send may still arrive,
+    /// the guard withdraws the attempt after its release or abandon.
+    pub(crate) fn resolve(&self, own: OwnAttempt, has_stray_send: bool) {
+        if let (Self::Held(lease), Some(withdrawal), true) = (self, own.deferred(), has_stray_send)
+        {
+            lease.hold.withdraw_after_ending(withdrawal);
+        }
+    }
 }
 
 /// Why there is neither a lease nor a result. The caller must not run the action.

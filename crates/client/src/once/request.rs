@@ -242,7 +242,7 @@ impl LeaseRequest {
         let granted = move |answered: Answered| async move {
             let has_stray_send = answered.has_stray_send;
             let leased = granting.leased(name, fingerprint, terms, answered).await;
-            leased.inspect(|leased| own.resolved(leased, has_stray_send))
+            leased.inspect(|leased| leased.resolve(own, has_stray_send))
         };
         let work: Work<_> = if wait.is_zero() {
             Box::pin(async move { granted(asked.await?).await })

@@ -12,7 +12,6 @@ use tracing::{debug, warn};
 use crate::call::client::{Client, SEND_WAIT_MAX};
 use crate::call::error::CallError;
 use crate::lease::background::Ticket;
-use crate::once::leased::Leased;
 
 /// A withdrawal gets at least this long, however short the timeout of its call was.
 const SHORTEST_LIMIT: Duration = Duration::from_secs(1);
@@ -55,13 +54,9 @@ impl OwnAttempt {
         }
     }
 
-    /// A guard has the lease, or the record is complete. If an earlier send may still arrive, the
-    /// guard withdraws the attempt after its release or abandon.
-    pub(crate) fn resolved(mut self, leased: &Leased, has_stray_send: bool) {
-        let withdrawal = self.withdrawal.take().filter(|_| has_stray_send);
-        if let (Leased::Held(lease), Some(withdrawal)) = (leased, withdrawal) {
-            lease.hold.withdraw_after_ending(withdrawal);
-        }
+    /// Leaves the withdrawal to the caller.
+    pub(crate) fn deferred(mut self) -> Option<Withdrawal> {
+        self.withdrawal.take()
     }
 }
 
