@@ -133,7 +133,10 @@ impl Injector<'_> {
                 rig.check()?;
                 let is_over = !request.is_being_delivered() && request.is_queue_empty().await?;
                 if is_over || Instant::now() >= deadline {
-                    sleep(baseline.stall).await;
+                    let waited = request.stopwatch();
+                    while waited() < baseline.stall {
+                        sleep(POLL).await;
+                    }
                     return Ok(None);
                 }
             }

@@ -101,6 +101,16 @@ impl<'a> Request<'a> {
         self.deliveries_running.get() > 0
     }
 
+    /// Starts a clock that stands still while counts hold the database's responses, because the
+    /// service cannot work then. It stands still for at most `--patience`.
+    pub(super) fn stopwatch(&self) -> impl Fn() -> Duration {
+        let (began, held_before) = (Instant::now(), self.held_by_counts.get());
+        move || {
+            let held = self.held_by_counts.get() - held_before;
+            began.elapsed().saturating_sub(held.min(self.rig.patience))
+        }
+    }
+
     /// Sends the request or the message once. Returns whether the caller is done, as the producer
     /// of a message always is.
     pub(super) async fn deliver(&self, limit: Duration) -> anyhow::Result<bool> {

@@ -12,11 +12,14 @@ use super::learn::Baseline;
 use super::plan::Trial;
 use super::request::Request;
 use super::rig::{POLL, Rig};
+use super::steps::Step;
 use super::story;
 use super::verdict::{Observed, Outcome, is_owed, judge};
 
 const NOT_REACHED: &str = "the request did not reach this step. Each request must take the same \
                            steps: reset what changes them in --before";
+const NEEDS_RECOVERY: &str =
+    "which is background work: add --recovery with the time that it needs to recover";
 
 #[derive(Debug)]
 pub(super) enum Ending<'a> {
@@ -33,6 +36,13 @@ pub(super) struct Played<'a> {
     pub(super) reach: Reach,
 }
 
+impl Played<'_> {
+    /// Whether nothing is wrong, except that the request did not reach its step.
+    fn has_missed(&self) -> bool {
+        matches!(&self.outcome, Outcome::NotTested(why) if why.starts_with(NOT_REACHED))
+    }
+}
+
 /// Fails if the service does not work even without a fault, so that no further trial can run.
 pub(super) async fn play<'a>(
     rig: &'a Rig<'a>,
@@ -40,26 +50,24 @@ pub(super) async fn play<'a>(
     trial: &Trial,
 ) -> anyhow::Result<Ending<'a>> {
     let step = if let Trial::AtStep { step, .. } = trial { Some(step) } else { None };
-    let gap =
-        |what| step.map(|step| Ending::NotCovered(format!("{} {step}, {what}", step.variable)));
-    let background =
-        gap("which is background work: add --recovery with the time that it needs to recover");
-    if step.is_some_and(|step| step.is_background) && rig.args.recovery.is_none() {
-        return background.context("the trial has no step");
+    let not_covered =
+        |step: &Step, why| Ending::NotCovered(format!("{} {step}, {why}", step.variable));
+    if let Some(step) = step.filter(|step| step.is_background && rig.args.recovery.is_none()) {
+        return Ok(not_covered(step, NEEDS_RECOVERY));
     }
-    let is_missed =
-        |it: &Played<'_>| matches!(&it.outcome, Outcome::NotTested(why) if why == NOT_REACHED);
     let mut played = play_once(rig, baseline, trial).await?;
-    if is_missed(&played) {
+    if played.has_missed() {
         // A stale connection in a pool may have ended the attempt before its step.
         played = play_once(rig, baseline, trial).await?;
     }
-    let not_covered = match played.reach {
-        Reach::Spared if !matches!(played.outcome, Outcome::Invalid(_)) => background,
-        _ if is_missed(&played) && !rig.has_own_lock() => gap("which two requests did not reach"),
-        _ => None,
-    };
-    Ok(not_covered.unwrap_or(Ending::Played(Box::new(played))))
+    let is_spared = played.reach == Reach::Spared && !matches!(played.outcome, Outcome::Invalid(_));
+    Ok(match step {
+        Some(step) if is_spared => not_covered(step, NEEDS_RECOVERY),
+        Some(step) if played.has_missed() && !rig.has_own_lock() => {
+            not_covered(step, "which two requests did not reach")
+        }
+        _ => Ending::Played(Box::new(played)),
+    })
 }
 
 async fn play_once<'a>(
@@ -95,9 +103,7 @@ pub(super) async fn conclude(
 ) -> (Outcome, Vec<String>) {
     let rig = request.rig;
     if let Err(error) = played {
-        let is_missed = error.to_string() == NOT_REACHED;
-        let error = if is_missed { error } else { commits::explain(request, error) };
-        seen.obstacle = Some(format!("{error:#}"));
+        seen.obstacle = Some(format!("{:#}", commits::explain(request, error)));
         rig.heal();
         rig.is_cold.set(true);
     }

@@ -88,12 +88,12 @@ async fn await_effects(request: &Request<'_>) -> anyhow::Result<Duration> {
     if let Some(refusal) = request.answers().iter().find(|answer| answer.status >= 400) {
         bail!("the request fails without a fault: it got {refusal}. Check --url, -H and --data");
     }
-    let (done, mut lag) = (Instant::now(), Duration::ZERO);
+    let (waited, mut lag) = (request.stopwatch(), Duration::ZERO);
     while let Some(why) = unseen_effect(request).await? {
         rig.check()?;
         ensure!(lag < EFFECTS_WITHIN.min(rig.patience).max(rig.recovery), why);
         sleep(POLL).await;
-        lag = done.elapsed();
+        lag = waited();
     }
     Ok(lag)
 }
