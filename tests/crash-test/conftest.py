@@ -23,6 +23,8 @@ TABLES = [
     "CREATE TABLE orders (id text, number serial)",
     "CREATE TABLE items (id text, number serial)",
     "CREATE TABLE claims (id text PRIMARY KEY)",
+    "CREATE TABLE lines (parent integer PRIMARY KEY)",
+    "CREATE TABLE jobs (id text PRIMARY KEY, queue text, due timestamptz)",
     *receipts.schema("postgresql"),
 ]
 
@@ -37,6 +39,9 @@ class Provider(BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
+
+    def do_PUT(self) -> None:
+        self.do_POST()
 
     def log_message(self, *_: object) -> None:
         pass

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -41,6 +42,28 @@ def shop(*arguments: str) -> list[str]:
 
 def worker(*arguments: str) -> list[str]:
     return [sys.executable, str(SERVICES / "worker.py"), *arguments]
+
+
+def service(program: str, *arguments: str) -> list[str]:
+    return [sys.executable, str(SERVICES / f"{program}.py"), *arguments]
+
+
+def names(summary: Any) -> list[str]:
+    return [trial["name"] for trial in summary["trials"]]
+
+
+def finding(summary: Any) -> Any:
+    """The first finding of the only trial. Checks that its page exists."""
+    (trial,) = summary["trials"]
+    file, _, anchor = trial["findings"][0]["page"].partition("#")
+    headings = re.findall(r"(?m)^#+ (.*)", (SERVICES.parents[2] / file).read_text())
+    assert not anchor or anchor in [heading.lower().replace(" ", "-") for heading in headings]
+    return trial["findings"][0]
+
+
+def is_listed(summary: Any, *words: str) -> bool:
+    """Whether one line of what is not covered has all these words."""
+    return any(all(word in gap for word in words) for gap in summary["not_covered"])
 
 
 def free_port() -> int:
