@@ -396,3 +396,16 @@ async def test_a_second_change_to_a_collection(shop: Shop) -> None:
         db.rollback()
 
     assert (await shop.play(handler))[0] == ["abandon"] * 11
+
+
+@pytest.mark.parametrize("action", [flag_tags, lambda row: flag_modified(row, "text1")])
+async def test_a_flag_on_a_row_that_was_assigned_an_equal_value(
+    shop: Shop, action: Callable[[Any], None]
+) -> None:
+    def handler(db: Session, _: Session) -> None:
+        row = after_ten_wide_adds(shop, db)
+        row.tags = row.tags or []
+        shop.once(action, row)
+        db.rollback()
+
+    assert (await shop.play(handler))[0] == ["abandon"] * 11

@@ -44,26 +44,32 @@ class _Snapshot:
             history = state.attrs[key].history
             for sign, values in (("+", history.added), ("-", history.deleted)):
                 self.changes.update({(sign + key, id(value)): value for value in values})
-        self.is_current = _test_for_no_change(state, modified)
+        self.is_current = self._test_for_no_change(state, modified)
 
+    def _test_for_no_change(
+        self, state: InstanceState[object], modified: set[str]
+    ) -> Callable[[], bool]:
+        """Returns a cheap test that the entity's history is still the same."""
+        relationships, assigned = state.mapper.relationships, {key for key, _ in self.changes}
 
-def _test_for_no_change(state: InstanceState[object], modified: set[str]) -> Callable[[], bool]:
-    """Returns the cheapest test that the entity's history is still the same."""
-    relationships, unmodified = state.mapper.relationships, state.unmodified
-    if any(relationships[key].uselist for key in modified if key in relationships):
-        # A collection changes in place, so only its history shows a further change.
-        return lambda: False
-    live = state.dict.values()
-    values = tuple(live)
+        def can_change_in_place(key: str) -> bool:
+            if key in relationships and relationships[key].uselist:
+                return True
+            # A value that equals the stored one has no history, until it is changed in place.
+            return "+" + key not in assigned and not isinstance(state.dict.get(key), _IMMUTABLE)
 
-    def has_same_values() -> bool:
-        return len(live) == len(values) and all(map(is_, live, values))
+        if any(map(can_change_in_place, modified)):
+            return lambda: False
+        live, unmodified = state.dict.values(), state.unmodified
+        values = tuple(live)
 
-    is_plain = all(isinstance(state.dict.get(key), _IMMUTABLE) for key in unmodified)
-    if is_plain and unmodified.isdisjoint(relationships.keys()):
-        return has_same_values
-    # The first change in place makes an attribute modified, and leaves its value.
-    return lambda: has_same_values() and state.unmodified == unmodified
+        def has_same_values() -> bool:
+            return len(live) == len(values) and all(map(is_, live, values))
+
+        if state.pending:
+            return has_same_values
+        # `flag_modified`, or a first change in place, leaves the attribute's value.
+        return lambda: has_same_values() and state.unmodified == unmodified
 
 
 Snapshots = dict[int, _Snapshot]
