@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import math
+import socket
 from typing import Any
 
 import pytest
 
-from scripted import respond
-from tenure import clock
-from tenure._internal.call.overdue import SILENT, Peer
+from scripted import Node, respond
+from tenure import Client, Unavailable, clock
+from tenure._internal.call.overdue import SILENT, SLOW_DIAL, Peer
 from tenure._internal.call.route import Route, parse
 from tenure._internal.call.steps import Call, Kind, NoAnswer, Returned, Send
 from tenure.clock import ClusterClock
@@ -335,3 +336,31 @@ def test_a_balancer_is_asked_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     assert world.wait(world.send("balancer:1"), peer, 5) is None
     world.leader = B
     assert world.wait(world.send("balancer:1"), peer, 2) is not None
+
+
+def test_only_an_acquire_that_the_client_withdraws_may_be_resent_early() -> None:
+    node = Node()
+    with node.client() as client:
+        client.once("mail", "own", bool)
+        client.once("mail", "supplied", bool, attempt="supplied")
+        client.acquire("mail", "low-level")
+    sends = [(send.path.removeprefix("/v1/"), send.is_repeatable) for send in node.sends]
+    own, other, complete = ("acquire", True), ("acquire", False), ("complete", True)
+    assert sends == [own, complete, other, complete, other]
+
+
+def test_a_socket_of_another_library_connects_in_one_piece(monkeypatch: pytest.MonkeyPatch) -> None:
+    """PySocks replaces the class, and fails for good after a timeout."""
+    timeouts: list[float | None] = []
+
+    class Tunnel(socket.socket):
+        def connect(self, _: object) -> None:
+            timeouts.append(self.gettimeout())
+            raise ConnectionRefusedError
+
+    with Client("127.0.0.1:1", timeout=0.9) as client:
+        monkeypatch.setattr(socket, "socket", Tunnel)
+        with pytest.raises(Unavailable):
+            client.get("mail", "1")
+        monkeypatch.undo()
+    assert (timeouts[0] or 0) > 4 * SLOW_DIAL

@@ -66,7 +66,12 @@ def connect(found: Any, patience: Patience) -> socket.socket:
     family, kind, protocol, _, target = found
     with contextlib.ExitStack() as unconnected:
         raw = unconnected.enter_context(socket.socket(family, kind, protocol))
-        patience.run(raw, _continue_connecting, raw, target)
+        if type(raw).__module__.partition(".")[0] in ("socket", "gevent", "eventlet"):
+            patience.run(raw, _continue_connecting, raw, target)
+        else:
+            # Another library's socket, such as a SOCKS tunnel, cannot continue after a timeout.
+            raw.settimeout(max(TICK, patience.until - clock.monotonic()))
+            raw.connect(target)
         unconnected.pop_all()
     return raw
 

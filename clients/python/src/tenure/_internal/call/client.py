@@ -81,6 +81,9 @@ class Request:
     wait_kind = Kind.WAIT
     is_bulk = False
     """Whether it is one of many acquires whose caller needs all answers."""
+    has_acquire = False
+    """Its sends are not given up early, unless an ``Attempt`` will withdraw it. A resend would turn
+    *in progress* into an unknown outcome, and the first send could take the record much later."""
     lease: float | None = None
     """The shortest lease that it extends, in seconds."""
     unwanted: Callable[[Send], None] | None = None
@@ -155,7 +158,7 @@ def first_send(
     else:
         send.op = op
     send.deadline, send.queues, send.trace = send.queued_at + whole, queues, traceparent()
-    send.is_repeatable = True
+    send.is_repeatable = op != "acquire"
     return send
 
 
@@ -229,7 +232,8 @@ def deliver(
                     send.op = request.op
                 send.trace, send.unwanted, send.is_near = trace, request.unwanted, was_near
                 send.queues = limits.queues and not is_hurried
-                send.is_repeatable = request.repeat is not Repeat.NAMELESS
+                is_named = request.repeat is not Repeat.NAMELESS
+                send.is_repeatable = is_named and not request.has_acquire
                 event = yield send
             if request.rotation is not None:
                 request.rotation.leave()

@@ -61,6 +61,10 @@ class Bundle:
         self._is_lookup = lane.kind is Kind.LOOKUP
         self._is_batch = self._is_lookup or (len(sends) > 1 and sends[0].op is not None)
 
+    def strictest(self) -> Send:
+        """The send that decides whether the request may be given up early."""
+        return next((send for send in self.sends if not send.is_repeatable), self.sends[0])
+
     def request(self, credential: str | None) -> bytes:
         """The bytes to write, or none if all sends were given up. A lease counts from now."""
         sent_at = clock.now()

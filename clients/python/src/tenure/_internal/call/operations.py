@@ -234,7 +234,7 @@ def _command(
             if isinstance(command, Acquire)
             else Request("POST", f"/v1/{op}", body, Repeat.NAMED)
         )
-        request.op = None if is_lock else op
+        request.op, request.has_acquire = None if is_lock else op, isinstance(command, Acquire)
         request.kind, request.unwanted, request.is_bulk = kind, unwanted, is_bulk
         if isinstance(command, Extend):
             request.lease = seconds(command.lease, "lease")
@@ -267,6 +267,7 @@ def batch(
     body = {"commands": [{type(one).__name__.lower(): one.body()} for one in commands]}
     request = Request("POST", "/v1/batch", body, Repeat.NAMED)
     request.lease = _shortest_lease(commands)
+    request.has_acquire = any(isinstance(one, Acquire) for one in commands)
     deadline = clock.monotonic() + limits.timeout
     try:
         reply = yield from deliver(request, cluster.route, limits)

@@ -404,7 +404,7 @@ class Connections:
         if request.peer is None:
             return math.inf
         if request.connection is not None:
-            return overdue.look(first, request.peer, request.sent_at)
+            return overdue.look(request.bundle.strictest(), request.peer, request.sent_at)
         # A dial needs several turns of this loop, so after a stall its node is not to blame.
         if is_stalled and request.until > clock.monotonic():
             return overdue.dial_after

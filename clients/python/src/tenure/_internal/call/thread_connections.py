@@ -203,7 +203,7 @@ class Connections:
                 if pause is None:
                     return SILENT
                 due = clock.monotonic() + pause
-            verdict = self._cluster.overdue.look(first, peer, began)
+            verdict = self._cluster.overdue.look(bundle.strictest(), peer, began)
             if isinstance(verdict, NoAnswer):
                 return verdict
             return min(verdict, due - clock.monotonic())

@@ -87,7 +87,9 @@ class Attempt:
         self.is_in_doubt = False
         """Whether a copy of one of its requests may still arrive."""
 
-    def run(self, call: Call[T], *, hides_attempt: bool = False) -> Call[T]:
+    def run(
+        self, call: Call[T], *, hides_attempt: bool = False, resends_early: bool = True
+    ) -> Call[T]:
         """An :class:`OutcomeUnknown` names the attempt, so the program may resume it. It is then
         withdrawn only with ``hides_attempt``, which takes the id out of the error."""
         event: Any = None
@@ -97,7 +99,7 @@ class Attempt:
                 if not isinstance(step, Send) or step.method != "POST":
                     event = yield step
                     continue
-                self._latest = step
+                self._latest, step.is_repeatable = step, step.is_repeatable or resends_early
                 event = yield step
                 self._was_sent |= _may_be_sent(step)
                 self.is_in_doubt |= getattr(event, "status", None) != 200 and may_commit(event)
@@ -139,5 +141,5 @@ def _may_be_sent(send: Send) -> bool:
 
 
 def or_withdraw(manager: LeaseManager, command: Acquire, limits: Limits, call: Call[T]) -> Call[T]:
-    """Runs an acquire as an :class:`Attempt`."""
-    return Attempt(manager, command, limits).run(call)
+    """Runs a low-level acquire as an :class:`Attempt`. The client does not see its lease end."""
+    return Attempt(manager, command, limits).run(call, resends_early=False)
