@@ -578,6 +578,7 @@ impl Client {
                 deadline: near_deadline.filter(|_| before.is_none()).unwrap_or(deadline),
                 send_timeout: self.shared.send_timeout,
                 is_repeatable: repeat != Repeat::Nameless,
+                withdraws: self.in_doubt.is_some(),
             };
             let first = near.clone().filter(|_| before.is_none());
             let sent_at = Instant::now();

@@ -62,6 +62,8 @@ pub(crate) struct SendLimits {
     pub(crate) send_timeout: Duration,
     /// Whether the send may be given up early, because its request can be repeated.
     pub(crate) is_repeatable: bool,
+    /// Whether the client withdraws the attempts of this request if a send is left in doubt.
+    pub(crate) withdraws: bool,
 }
 
 /// Sends a request once, to `near` or else by the route. `ask` makes it from the wait that is left.
@@ -85,9 +87,10 @@ pub(crate) async fn send(
     (envelope.trace, envelope.extension) = (trace, extension);
     let is_wait = !wait.is_zero();
     let watched = Watched { route, connection: &connection, sent_at: now, is_wait };
-    let watch = limits.is_repeatable.then_some::<&dyn Watch>(&watched);
     let sending = {
         let ask = ask(wait);
+        let is_safe = limits.withdraws || !may_grant(&ask, envelope.extension.as_ref());
+        let watch = (limits.is_repeatable && is_safe).then_some::<&dyn Watch>(&watched);
         connection.exchange(places(&ask), || Some(ask), budget, envelope, watch)
     };
     match sending.await.and_then(|made| made.ok_or(ConnectionError::NotSent(NotSent::Full))) {
@@ -108,6 +111,18 @@ pub(crate) async fn send(
             Err(failed(route, &connection, error, is_silent))
         }
     }
+}
+
+/// Whether a request has an acquire. If the client does not withdraw its attempt, an early resend would
+/// turn `in_progress` into an unknown outcome, and the first send could take the record much later.
+fn may_grant(ask: &Ask, extension: Option<&Extension>) -> bool {
+    let commands = match ask {
+        Ask::Command { command, .. } => std::slice::from_ref(command),
+        Ask::Batch(commands) => commands,
+        _ => return false,
+    };
+    !matches!(extension, Some(Extension::Withdraw { .. }))
+        && commands.iter().any(|command| command.acquire().is_some())
 }
 
 /// As [`send`], for a request that `make` builds right before the send. If `make` returns `None`,

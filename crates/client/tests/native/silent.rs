@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::frame::{Ask, Decided, Reply, ServerFrame};
+use tenure_api::frame::{Ask, Decided, Reply, ServerFrame, Waited};
 use tenure_api::{NodeAddress, Refusal, handshake};
 use tenure_client::{Client, Dialler, ManualBootTime, new_acquire};
-use tenure_state_machine::{Complete, Name, Purge, Token};
+use tenure_state_machine::{Answer, Command, Complete, Name, Purge, Release, Token};
 use tenure_transport::{Dialling, Memory};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -88,7 +88,7 @@ impl Cluster {
                 (Duration::ZERO, Err(Refusal::InvalidArgument { field: None, reason }))
             } else {
                 state.commands.push(id);
-                (state.latency, Ok(Reply::Answer(Decided { answer: acquired(1), at: AT })))
+                (state.latency, Ok(reply_to(&request.ask)))
             };
             let cluster = Arc::clone(&self);
             tokio::spawn(async move {
@@ -114,11 +114,24 @@ impl Cluster {
     }
 }
 
-/// How long an acquire takes on the paused clock.
-async fn acquire(client: &Client) -> Duration {
-    let began = Instant::now();
-    client.acquire(new_acquire(name()), Duration::ZERO).await.unwrap();
+fn reply_to(ask: &Ask) -> Reply {
+    let answer = match ask {
+        Ask::Wait { .. } => return Reply::Waited { waited: Waited::Absent, at: AT },
+        Ask::Command { command: Command::Release(_), .. } => Answer::Released,
+        _ => acquired(1),
+    };
+    Reply::Answer(Decided { answer, at: AT })
+}
+
+/// How long a release takes on the paused clock.
+async fn release(client: &Client) -> Duration {
+    let (began, token) = (Instant::now(), Token::new(1).unwrap());
+    client.release(Release { name: name(), token, not_after_ms: None }).await.unwrap();
     began.elapsed()
+}
+
+async fn acquire(client: &Client) {
+    client.acquire(new_acquire(name()), Duration::ZERO).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,10 +139,10 @@ async fn responses_in_time_cause_no_probe_and_slow_ones_no_second_write() {
     for endpoints in [&NODES[..], &["2", "3", "1"], &["all"]] {
         let (cluster, client) = Cluster::start(endpoints);
         cluster.state.lock().latency = ms(245);
-        acquire(&client).await;
+        release(&client).await;
         assert_eq!(cluster.state.lock().probes, 0);
         cluster.state.lock().latency = 3 * SECOND;
-        acquire(&client).await;
+        release(&client).await;
         let state = cluster.state.lock();
         assert!(state.commands.len() == 2 && (1..40).contains(&state.probes), "{state:?}");
         assert_eq!(cluster.turn.load(Ordering::Relaxed), usize::from(endpoints == ["all"]));
@@ -141,9 +154,9 @@ async fn a_call_leaves_a_frozen_leader_after_the_election() {
     // The new leader does not name itself, so a client that knows no third node needs longer.
     for (endpoints, limit) in [(&NODES[..], 500), (&["all"], 1000), (&["1", "3"], 1000)] {
         let (cluster, client) = Cluster::start(endpoints);
-        acquire(&client).await;
+        release(&client).await;
         cluster.lose_leader();
-        let took = acquire(&client).await;
+        let took = release(&client).await;
         assert!((ms(350)..ms(limit)).contains(&took), "{endpoints:?}: {took:?}");
         assert_eq!(cluster.state.lock().commands.len(), 3);
     }
@@ -158,10 +171,10 @@ async fn a_call_leaves_a_frozen_follower_and_takes_a_parked_wait_along() {
         let mut state = cluster.state.lock();
         (state.frozen, state.latency) = (2, Duration::ZERO);
     };
-    let began = Instant::now();
-    let (waited, _) = tokio::join!(client.acquire(new_acquire(name()), 60 * SECOND), async {
+    let (began, record) = (Instant::now(), name());
+    let (waited, _) = tokio::join!(client.wait(&record, 60 * SECOND), async {
         call.await;
-        acquire(&client).await
+        release(&client).await
     });
     waited.unwrap();
     assert!(began.elapsed() < 2 * SECOND, "{:?}", began.elapsed());
@@ -170,13 +183,29 @@ async fn a_call_leaves_a_frozen_follower_and_takes_a_parked_wait_along() {
 #[tokio::test(start_paused = true)]
 async fn a_command_that_cannot_be_repeated_stays_at_its_node() {
     let (cluster, client) = Cluster::start(&NODES);
-    acquire(&client).await;
+    release(&client).await;
     cluster.lose_leader();
     let began = Instant::now();
     let purge = client.purge(Purge { limit: 10, not_after_ms: None });
-    let (purged, _) = tokio::join!(purge, acquire(&client));
+    let (purged, _) = tokio::join!(purge, release(&client));
     assert!(purged.is_err() && began.elapsed() >= 4 * SECOND, "{purged:?}");
     assert_eq!(cluster.state.lock().commands.iter().filter(|node| **node != 1).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_acquire_that_the_client_withdraws_leaves_a_frozen_leader_early() {
+    for is_own in [true, false] {
+        let (cluster, client) = Cluster::start(&NODES);
+        release(&client).await;
+        cluster.lose_leader();
+        let began = Instant::now();
+        if is_own {
+            drop(client.lease("mail", "1").acquire().await.unwrap());
+        } else {
+            acquire(&client).await;
+        }
+        assert_eq!(began.elapsed() < SECOND, is_own, "{:?}", began.elapsed());
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -184,7 +213,7 @@ async fn a_new_client_passes_a_silent_first_endpoint_or_first_address_of_a_name(
     for endpoints in [&NODES[..], &["all"]] {
         let (cluster, client) = Cluster::start(endpoints);
         cluster.state.lock().frozen = 1;
-        assert!(acquire(&client).await < ms(500));
+        assert!(release(&client).await < ms(500));
     }
 }
 
@@ -193,7 +222,7 @@ async fn a_client_with_a_region_races_no_dials() {
     let (cluster, _) = Cluster::start(&NODES);
     cluster.state.lock().frozen = 1;
     let builder = Client::builder().endpoints(NODES).dialler(cluster).region("eu");
-    assert!(acquire(&builder.build().unwrap()).await >= SECOND);
+    assert!(release(&builder.build().unwrap()).await >= SECOND);
 }
 
 /// How a connection ends at a node that completes the handshake and never responds.
