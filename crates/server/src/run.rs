@@ -114,14 +114,33 @@ impl Job {
         // An acquire that was given up may be granted all the same. The client then withdraws it,
         // and also a lock whose acquire was sent twice.
         if self.is_lock || matches!(code, Ok(Settled::NotAcquired(_)) | Err(_)) {
-            let closed = timeout(LAST_TRIES, self.client.close());
-            tokio::select! { _ = closed => {}, () = signals.end() => {} }
+            self.close(signals).await;
         }
         let (Settled::Exit(code) | Settled::NotAcquired(code)) = code?;
         if code == killed_by(Signal::INT) {
             signals.die_of_ctrl_c();
         }
         Ok(exit(code))
+    }
+
+    /// Waits for the client's withdrawals.
+    async fn close(&self, signals: &mut Signals) {
+        let closed = timeout(LAST_TRIES, self.client.close());
+        tokio::select! { _ = closed => {}, () = signals.end() => {} }
+    }
+
+    /// If the acquire was sent twice, a withdrawal follows the end of its lease. A lock waits for that
+    /// before it exits.
+    async fn await_withdrawal(&self, signals: &mut Signals) {
+        if !self.is_lock {
+            self.close(signals).await;
+        }
+    }
+
+    async fn not_started(&self, lease: Lease, error: &NotStarted, signals: &mut Signals) -> u8 {
+        let code = not_started(lease, error).await;
+        self.await_withdrawal(signals).await;
+        code
     }
 
     async fn settle(&self, signals: &mut Signals) -> anyhow::Result<Settled> {
@@ -169,6 +188,7 @@ impl Job {
             Signals::listen(if self.program.shares_terminal { &[] } else { &JOB_CONTROL })?;
         if let Some(received) = signals.pending() {
             end(lease, Cause::NotBegun).await;
+            self.await_withdrawal(signals).await;
             return Ok(killed_by(received.signal));
         }
         let exported = [
@@ -183,7 +203,7 @@ impl Job {
         let allowed = lease.left().saturating_add(self.grace);
         let mut child = match Child::start(&program, allowed, Recording::new(self.max_output)) {
             Ok(child) => child,
-            Err(error) => return Ok(not_started(lease, &error).await),
+            Err(error) => return Ok(self.not_started(lease, &error, signals).await),
         };
         lease.end_on_drop(Cause::Unsure);
         // The command did not exist yet when these were typed.
@@ -200,7 +220,7 @@ impl Job {
         let mut finished = match ended {
             Ok(Ok(())) => match child.result(self.on_failure != Some(OnFailure::Record)).await {
                 Ok(finished) => finished,
-                Err(error) => return Ok(not_started(lease, &error).await),
+                Err(error) => return Ok(self.not_started(lease, &error, signals).await),
             },
             Ok(Err(lost)) => {
                 child.stop(self.grace).await;
@@ -283,6 +303,7 @@ impl Job {
                 say("tenure: a process of the command may still run, so its lease will expire");
             }
             end(lease, cause).await;
+            self.await_withdrawal(signals).await;
             return Ok(code);
         }
         let payload = Arc::new(recording.into_payload(code)?);
