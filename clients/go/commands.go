@@ -232,7 +232,7 @@ func (c *Client) acquireAlone(ctx context.Context, records wire.Command, opts []
 	if err != nil {
 		return nil, err
 	}
-	records.NotAfterMs = int64(o.notAfter)
+	records.NotAfterMs, o.isLowLevel = int64(o.notAfter), true
 	grant, _, err := c.acquire(ctx, records, o)
 	return grant, err
 }
@@ -259,6 +259,7 @@ func (c *Client) acquire(ctx context.Context, records wire.Command, o *options) 
 	}
 	call := c.newCall(ctx, wire.OpAcquire, command, o)
 	call.Wait, call.Queues, call.ExpiresEarly = o.wait, o.isLock, o.isUnresumable
+	call.NoEarlyResend = o.isLowLevel || o.attempt != nil
 	call.Timeout = cmp.Or(o.acquireTimeout, call.Timeout)
 	if o.attempt != nil {
 		adoptOrphan(ctx, *o.attempt)

@@ -32,9 +32,11 @@ type options struct {
 	maxHold               time.Duration
 	limit                 int
 	isLock, isUnresumable bool
-	waiter                *waiter // of a lock
-	isConsumer            bool
-	acquireTimeout        time.Duration // replaces timeout for the acquire, unless it is 0
+	// isLowLevel means that the caller ends the lease itself, so the client withdraws nothing then.
+	isLowLevel     bool
+	waiter         *waiter // of a lock
+	isConsumer     bool
+	acquireTimeout time.Duration // replaces timeout for the acquire, unless it is 0
 }
 
 // WithLease sets how long the lease lasts without a heartbeat, and so, with automatic takeover, how

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -23,6 +24,7 @@ type trio struct {
 	leader                      atomic.Pointer[string]
 	isFirstFrozen               atomic.Bool
 	commands, questions, hellos atomic.Int64
+	releases                    atomic.Int64 // among the commands
 	// onCommand runs before a node that is not frozen responds to a command.
 	onCommand func()
 }
@@ -36,6 +38,9 @@ func startTrio(t *testing.T, leader int) *trio {
 				c.questions.Add(1)
 			case "/v1/cluster":
 				c.hellos.Add(1)
+			case "/v1/release":
+				c.commands.Add(1)
+				c.releases.Add(1)
 			default:
 				c.commands.Add(1)
 			}
@@ -75,12 +80,22 @@ func (c *trio) connect(t *testing.T) (client *tenure.Client) {
 	return client
 }
 
-// acquireSoon starts an acquire, and waits until its client has asked this many questions.
+// acquireSoon starts the acquire of a lease, and waits until its client has asked this many questions.
 func (c *trio) acquireSoon(t *testing.T, client *tenure.Client, questions int64) <-chan error {
 	done := make(chan error, 1)
-	go func() { done <- errOf(client.Acquire(ctx, "s", "k")) }()
+	go func() { done <- leaseAndKeep(client) }()
 	eventually(t, func() bool { return c.questions.Load() >= questions })
 	return done
+}
+
+// leaseAndKeep sends only an acquire. Its lease is too long to need a heartbeat.
+func leaseAndKeep(client *tenure.Client, opts ...tenure.Option) error {
+	lease, err := client.Lease(ctx, "s", "k", append(opts, tenure.WithLease(time.Hour))...)
+	if err == nil {
+		lease.Keep()
+		lease.Close()
+	}
+	return err
 }
 
 func TestACallStaysAtASilentLeaderUntilItIsReplaced(t *testing.T) {
@@ -100,8 +115,33 @@ func TestACallLeavesASilentFollower(t *testing.T) {
 	c := startTrio(t, 1)
 	client := c.connect(t)
 	c.isFirstFrozen.Store(true)
-	is(t, errOf(client.Acquire(ctx, "s", "k")), nil)
+	is(t, leaseAndKeep(client), nil)
 	equal(t, c.commands.Load(), 2)
+}
+
+func TestAnAcquireThatIsNeverWithdrawnIsNotResentEarly(t *testing.T) {
+	t.Parallel()
+	for name, acquire := range map[string]func(*tenure.Client) error{
+		"low-level": func(client *tenure.Client) error { return errOf(client.Acquire(ctx, "s", "k")) },
+		"supplied":  func(client *tenure.Client) error { return leaseAndKeep(client, tenure.WithAttempt("mine")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c, synced, done := startTrio(t, 0), make(chan struct{}), make(chan error, 2)
+			client := c.connect(t)
+			c.onCommand = func() { <-synced }
+			go func() { done <- acquire(client) }()
+			eventually(t, func() bool { return c.commands.Load() >= 1 })
+			// A later release is resent to the new leader, so the acquire has had its reason too.
+			go func() { done <- client.Release(ctx, "s", "other", 1) }()
+			eventually(t, func() bool { return c.releases.Load() >= 1 })
+			c.elect(1)
+			eventually(t, func() bool { return c.releases.Load() >= 2 })
+			close(synced)
+			is(t, errors.Join(<-done, <-done), nil)
+			equal(t, c.commands.Load()-c.releases.Load(), 1)
+		})
+	}
 }
 
 func TestASlowClusterGetsNoSecondWrite(t *testing.T) {
@@ -229,6 +269,40 @@ func TestAnAttemptInDoubtIsWithdrawnOnlyAfterAConfirmedEnding(t *testing.T) {
 			equal(t, withdrawals.Load() > 0, test.isWithdrawn)
 		})
 	}
+}
+
+func TestAWithdrawalAfterCloseLeavesNoConnection(t *testing.T) {
+	t.Parallel()
+	n, withdrawals := inDoubt(t, nil)
+	var open atomic.Int64
+	config := tenure.Config{SendTimeout: time.Second, CloseTimeout: time.Minute}
+	config.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		open.Add(1)
+		return closeObserver{conn, sync.OnceFunc(func() { open.Add(-1) })}, nil
+	}
+	client := clientOf(config, n)
+	must(client.Lease(ctx, "s", "k")).Close()
+	is(t, client.Close(), nil)
+	eventually(t, func() bool { return withdrawals.Load() >= 2 })
+	withdrawnAt := time.Now()
+	eventually(t, func() bool { return open.Load() == 0 })
+	if time.Since(withdrawnAt) > 25*time.Second {
+		t.Error("only the idle timeout of 30 s has closed the connection")
+	}
+}
+
+type closeObserver struct {
+	net.Conn
+	onClose func()
+}
+
+func (c closeObserver) Close() error {
+	c.onClose()
+	return c.Conn.Close()
 }
 
 func TestAResendThatFindsAHolderReportsItUnlessTheAttemptIsSupplied(t *testing.T) {

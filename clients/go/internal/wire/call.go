@@ -54,6 +54,9 @@ type Call struct {
 	Queues bool
 	// ExpiresEarly gives each send a not_after_ms of its own, in place of the end of the call.
 	ExpiresEarly bool
+	// NoEarlyResend exempts the call's requests from the resends of overdue.go. It is for an acquire
+	// that nobody will withdraw, whose first copy could take the record after its release.
+	NoEarlyResend bool
 	// OnRetry, if set, is called before each further send: with the obstacle, or with "" if the call
 	// only goes on waiting for a held record.
 	OnRetry func(obstacle string)
@@ -274,6 +277,7 @@ func (d *delivery) prepare() (*ticket, *lane) {
 		expires:     d.expires,
 		isBrief:     call.ExpiresEarly,
 		waits:       d.waited > 0,
+		stays:       call.NoEarlyResend,
 		sendTimeout: d.waited + call.SendTimeout,
 		deadline:    d.deadline,
 	}

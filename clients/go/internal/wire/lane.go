@@ -42,6 +42,7 @@ type ticket struct {
 	expires     bool    // whether it gets a not_after_ms
 	isBrief     bool    // whether that counts from answerBy, and not from the deadline
 	waits       bool    // whether its node may hold it until the record changes
+	stays       bool    // whether it must not be resent because it is overdue
 	sendTimeout time.Duration
 	done        chan result
 
@@ -53,12 +54,14 @@ type ticket struct {
 	dropped  bool
 }
 
-func (t *ticket) kind() flightKind {
-	switch {
-	case t.waits:
+func kindOf(batch []*ticket) flightKind {
+	switch first := batch[0]; {
+	case slices.ContainsFunc(batch, func(t *ticket) bool { return t.stays }):
+		return unrepeatable
+	case first.waits:
 		return waiting
 	// A lookup needs no leader, and has a short limit of its own.
-	case t.op == OpPurge, t.path == lookupPath:
+	case first.op == OpPurge, first.path == lookupPath:
 		return unrepeatable
 	}
 	return repeatable
@@ -307,7 +310,7 @@ func (l *lane) send(ctx context.Context, batch []*ticket) result {
 		go l.cluster.watch(ctx, node, first.trip.cancel)
 	}
 	sentAt := clock.Now()
-	l.cluster.monitor.begin(first.trip, first.kind())
+	l.cluster.monitor.begin(first.trip, kindOf(batch))
 	r := l.cluster.exchange(l.cluster.transport, node, request)
 	l.cluster.monitor.end(first.trip, &r)
 	r.sentAt = sentAt

@@ -313,3 +313,18 @@ func TestAStallOfTheProcessIsNoTimeForTheRules(t *testing.T) {
 	equal(t, c.resume(5010*ms), 150*ms)
 	equal(t, c.read(5020*ms), 160*ms)
 }
+
+func TestOneCommandThatStaysKeepsItsWholeRequest(t *testing.T) {
+	for name, test := range map[string]struct {
+		batch []*ticket
+		want  flightKind
+	}{
+		"no such command": {[]*ticket{{}, {}}, repeatable},
+		"in a batch":      {[]*ticket{{}, {stays: true}, {}}, unrepeatable},
+		"with a wait":     {[]*ticket{{waits: true, stays: true}}, unrepeatable},
+	} {
+		if got := kindOf(test.batch); got != test.want {
+			t.Errorf("%s: got kind %d, want %d", name, got, test.want)
+		}
+	}
+}
