@@ -20,6 +20,11 @@ function block(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
+/** Sends only an acquire, which may be resent early. Its lease is too long to need a heartbeat. */
+function lease(client: Client, key = "k", attempt?: string): Promise<unknown> {
+  return client.lease("s", key, { leaseMs: 3_600_000, attempt });
+}
+
 /** The nodes `a`, `b` and `c` behind a `fetch`. A response waits for what `delay` returns. */
 class Trio {
   readonly seen: string[] = [];
@@ -49,7 +54,7 @@ class Trio {
     return this.seen.filter((request) => pattern.test(request)).length;
   }
 
-  async #fetch(...[url, { signal }]: Parameters<Fetch>): ReturnType<Fetch> {
+  async #fetch(...[url, { body, signal }]: Parameters<Fetch>): ReturnType<Fetch> {
     const { hostname, pathname } = new URL(url);
     this.seen.push(hostname + pathname);
     await Promise.race([this.delay(hostname + pathname), once(signal, "abort")]);
@@ -57,18 +62,21 @@ class Trio {
     const isOther = this.isMixed && hostname !== "a";
     const hello = { cluster_id: isOther ? "other" : "c" };
     const headers = { "x-tenure-leader": isOther ? "other:1" : this.leader };
-    return Response.json(pathname === "/v1/cluster" ? hello : ACQUIRED, { headers });
+    const { commands } = JSON.parse(body ?? "{}") as { commands?: unknown[] };
+    const results = commands?.map(() => ({ status: 200, body: ACQUIRED }));
+    const answer = results === undefined ? ACQUIRED : { results };
+    return Response.json(pathname === "/v1/cluster" ? hello : answer, { headers });
   }
 }
 
 test("a call stays at a silent leader until it is replaced", async () => {
   const trio = await Trio.inUse("a:1");
   trio.freeze("a");
-  const call = trio.client.acquire("s", "k");
+  const call = lease(trio.client);
   await until(() => trio.count(/^[bc]/) >= 8);
   assert.equal(trio.count(/acquire/), 1);
   trio.leader = "b:1";
-  assert.equal((await call).outcome, "acquired");
+  await call;
   assert.deepEqual([trio.count(/^a.*acquire/), trio.count(/acquire/)], [1, 2]);
 });
 
@@ -76,10 +84,33 @@ test("a call leaves a silent follower, and takes a wait along", async () => {
   const trio = await Trio.inUse("b:1");
   trio.freeze("a");
   const waiting = trio.client.wait("s", "held", 60_000).catch(() => undefined);
-  assert.equal((await trio.client.acquire("s", "k")).outcome, "acquired");
+  await lease(trio.client);
   await until(() => trio.count(/^[bc].*wait/) > 0);
   await waiting;
 });
+
+const NEVER_WITHDRAWN: Record<string, (client: Client) => Promise<unknown>> = {
+  "a low-level acquire": (client) => client.acquire("s", "k"),
+  "a supplied attempt": (client) => lease(client, "k", "mine"),
+  "a batch with an acquire": (client) =>
+    client.batch([{ do: "acquire", scope: "s", key: "k", leaseMs: 1000 }]),
+  "a request that a low-level acquire shares": (client) =>
+    Promise.all([lease(client, "one"), client.acquire("s", "k"), lease(client, "two")]),
+};
+
+for (const [name, acquire] of Object.entries(NEVER_WITHDRAWN)) {
+  test(`${name} stays at a paused node`, async () => {
+    const [trio, thawed] = [await Trio.inUse("b:1"), latch()];
+    trio.delay = (request) => (request.startsWith("a") ? thawed.opened : undefined);
+    const call = acquire(trio.client);
+    await until(() => trio.count(/^a.*(acquire|batch)/) > 0);
+    // A later read finds the node silent, and leaves it. Its response does not matter.
+    await trio.client.get("s", "other").catch(String);
+    thawed.open();
+    await call;
+    assert.deepEqual([trio.count(/^[bc].*other/), trio.count(/acquire|batch/)], [1, 1]);
+  });
+}
 
 test("a purge is not resent to a new leader", async () => {
   const trio = await Trio.inUse("a:1");
@@ -87,7 +118,7 @@ test("a purge is not resent to a new leader", async () => {
   trio.freeze("a");
   trio.leader = "b:1";
   const purge = trio.client.purge(1, { signal: stop.signal });
-  await trio.client.acquire("s", "k");
+  await lease(trio.client);
   stop.abort(new Error("enough"));
   await assert.rejects(purge, /enough/);
   assert.equal(trio.count(/purge/), 1);
@@ -99,7 +130,7 @@ for (const isMixed of [false, true]) {
     const [trio, synced] = [await Trio.inUse("x:1"), latch()];
     trio.isMixed = isMixed;
     trio.delay = (request) => (request.endsWith("acquire") ? synced.opened : undefined);
-    const call = trio.client.acquire("s", "k");
+    const call = lease(trio.client);
     await until(() => trio.count(/^[bc]/) >= 8);
     synced.open();
     await call;
@@ -119,7 +150,7 @@ test("a stalled event loop does not make a node look silent", async () => {
     }
     return request.startsWith("a") ? late.opened : undefined;
   };
-  await trio.client.acquire("s", "k");
+  await lease(trio.client);
   assert.equal(trio.count(/acquire/), 1);
 });
 
@@ -134,7 +165,7 @@ test("prompt responses cause no extra request", async () => {
   const trio = await Trio.inUse("a:1");
   trio.delay = () => new Promise(setImmediate);
   for (const end = performance.now() + 600; performance.now() < end;) {
-    await trio.client.acquire("s", "k");
+    await lease(trio.client, String(trio.seen.length));
   }
   assert.deepEqual(new Set(trio.seen), new Set(["a/v1/acquire"]));
 });
@@ -148,11 +179,11 @@ test("on Cloudflare Workers, an overdue request asks nothing", async () => {
       await new Promise((resolve) => setTimeout(resolve, 400));
       return Response.json({ cluster_id: "c", ...${JSON.stringify(ACQUIRED)} });
     };
-    await new Client("a:1,b:1", { fetch, ...${JSON.stringify(PATIENT)} }).acquire("s", "k");
+    await new Client("a:1,b:1", { fetch, ...${JSON.stringify(PATIENT)} }).get("s", "k").catch(String);
     console.log(urls.join());`;
   const args = ["--input-type=module", "--eval", program, "Cloudflare-Workers"];
   const { stdout } = await promisify(execFile)(process.execPath, args);
-  assert.equal(stdout, "http://a:1/v1/cluster,http://a:1/v1/acquire\n");
+  assert.equal(stdout, "http://a:1/v1/cluster,http://a:1/v1/scopes/s/keys/k\n");
 });
 
 async function listen(context: TestContext, listener: RequestListener, ip = "127.0.0.1", port = 0) {
@@ -208,7 +239,7 @@ for (const isInUse of [false, true]) {
     resolveAllNames(context);
     await client.acquire("s", "k");
     frozen ??= used[0];
-    await client.acquire("s", "k");
+    await lease(client);
     await Promise.all([client.acquire("s", "k"), client.wait("s", "k", 1).catch(String)]);
     assert.equal(used.filter((ip) => ip === frozen).length, isInUse ? 2 : 0);
   });
@@ -233,7 +264,7 @@ test("behind a load balancer, no resend takes a connection to the frozen leader"
     Promise.all([1, 2, 3].map((key) => client.wait("s", key, 0).catch((error: unknown) => error)));
   await client.acquire("s", "k");
   [leader, isFrozen] = ["new:1", true];
-  await client.acquire("s", "k");
+  await lease(client);
   commands.length = 0;
   await burst();
   assert.deepEqual(commands.map(leadsToFrozen), [false, false, false]);

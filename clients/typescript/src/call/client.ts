@@ -58,6 +58,11 @@ export interface Call {
   /** Whether the call waits for a lock or its holder. */
   readonly isOfLock?: boolean;
   readonly repeat: Repeat;
+  /**
+   * Whether an overdue request stays at its node. This is for an acquire that nobody will withdraw,
+   * whose first copy could take the record after its release.
+   */
+  readonly noEarlyResend?: boolean;
   /** Is called with what became of each send. */
   readonly onSent?: (event: Answered | Failed) => void;
   /** The shortest lease that it extends. */
@@ -271,7 +276,7 @@ class Delivery implements Send {
   }
 
   get isUnrepeatable(): boolean {
-    return this.#call.repeat === "nameless";
+    return this.#call.repeat === "nameless" || this.#call.noEarlyResend === true;
   }
 
   get #waitLeftMs(): number {

@@ -160,7 +160,7 @@ export class Http {
     budgetMs: number,
     waits = false,
   ): Flight<Answered | Failed> {
-    const kind = waits ? "waiting" : request.isUnrepeatable ? "unrepeatable" : "repeatable";
+    const kind = request.isUnrepeatable ? "unrepeatable" : waits ? "waiting" : "repeatable";
     const watch = new Watch(this.#monitor, address, kind);
     const isLong = waits || budgetMs > (this.#settings.silenceMs ?? SILENCE_MS);
     const flight = this.#exchange(watch, request, isLong);

@@ -49,7 +49,7 @@ export interface Send {
   readonly lingers: boolean;
   /** Whether the node may hold the send until the record changes. */
   readonly waits?: boolean;
-  /** Whether the send has neither an attempt nor a token that would make it safe to repeat. */
+  /** Whether the send must not be repeated because it is overdue. That holds for its whole batch. */
   readonly isUnrepeatable?: boolean;
   readonly trace?: Trace | undefined;
   /** Makes the body, just before it is sent. What it throws, the send throws. */
@@ -362,7 +362,7 @@ export class Lane {
       body: isBatch ? `{"commands":[${commands}]}` : body,
       trace,
       // A lookup needs no leader, and has a short limit of its own.
-      isUnrepeatable: isLookup || first.isUnrepeatable === true,
+      isUnrepeatable: isLookup || tickets.some(({ send }) => send.isUnrepeatable === true),
       // Acquires share no lane with other commands.
       onlyAcquires: first.path.startsWith("/v1/acquire"),
     };

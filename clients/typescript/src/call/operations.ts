@@ -182,6 +182,7 @@ async function sendBatch(
       }
     },
     repeat: "named",
+    noEarlyResend: commands.some((command) => command.do === "acquire"),
   };
   const deadline = performance.now() + limits.timeoutMs;
   let reply: Reply;

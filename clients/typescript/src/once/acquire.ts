@@ -93,7 +93,7 @@ function send(
   command: Attempt,
   limits: Limits,
   withdrawal: Withdrawal,
-  lingers: boolean,
+  isForHolder: boolean,
 ): Promise<Placed<AcquireOutcome>> {
   const hasSlots = (command.limit ?? 1) > 1;
   let trustsClock = true;
@@ -128,8 +128,9 @@ function send(
     // A lock joins the node's queue with its first request.
     command: command.limit === undefined ? "acquire" : undefined,
     isOfLock: command.limit !== undefined,
-    lingers,
+    lingers: isForHolder,
     repeat: "named",
+    noEarlyResend: !isForHolder || command.knownTo === "caller",
     goesOn,
     onSent: withdrawal.sent.bind(withdrawal),
   };
