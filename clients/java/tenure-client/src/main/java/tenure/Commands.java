@@ -53,13 +53,16 @@ final class Commands {
   /** The response to an acquire. The slots of a semaphore are records with names of their own. */
   record Claimed(AcquireOutcome outcome, Name record, int slot) {}
 
-  /** With {@code lingers}, a grant that is on its way at a cancellation is still returned. */
-  CompletableFuture<Timed<Claimed>> acquire(Attempt attempt, Limits limits, boolean lingers) {
+  /**
+   * With {@code isForLease}, the client will end the lease. A grant that is on its way at a
+   * cancellation is then still returned.
+   */
+  CompletableFuture<Timed<Claimed>> acquire(Attempt attempt, Limits limits, boolean isForLease) {
     Name name = attempt.target.names().get(0);
     boolean hasSlots = limitOf(attempt) > 1;
     var response =
         command(
-            () -> acquireCall(attempt, limits, lingers),
+            () -> acquireCall(attempt, limits, isForLease),
             limits,
             body -> {
               AcquireOutcome outcome = Answers.acquire(body, attempt.id);
@@ -89,7 +92,7 @@ final class Commands {
     return attempt.options.lock == null ? 1 : attempt.options.lock.limit;
   }
 
-  private Call acquireCall(Attempt attempt, Limits limits, boolean lingers) {
+  private Call acquireCall(Attempt attempt, Limits limits, boolean isForLease) {
     Target target = attempt.target;
     Options options = attempt.options;
     LockOptions lock = options.lock;
@@ -141,7 +144,12 @@ final class Commands {
 
       @Override
       protected boolean lingers() {
-        return lingers;
+        return isForLease;
+      }
+
+      @Override
+      protected boolean mayResendEarly() {
+        return isForLease && options.attempt == null;
       }
 
       @Override

@@ -73,6 +73,14 @@ public class Call {
     return false;
   }
 
+  /**
+   * Whether {@link Overdue} may resend it. An acquire that nobody will withdraw must not be resent:
+   * its first copy could take the record after its release.
+   */
+  protected boolean mayResendEarly() {
+    return true;
+  }
+
   /** Whether it waits for a lock or for a change of its holder, which may take for ever. */
   protected boolean isOfLock() {
     return false;

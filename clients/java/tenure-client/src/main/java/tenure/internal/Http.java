@@ -115,7 +115,7 @@ final class Http {
   /** Making the client takes long in a new JVM, and is not the node's fault. */
   Failed prepare(Address address) {
     try {
-      clients.of(address);
+      clients.release(clients.borrow(address));
       return null;
     } catch (UncheckedIOException error) {
       return new Failed(false, error.getMessage(), false);
@@ -126,13 +126,20 @@ final class Http {
    * Sends once. The caller cancels a flight that takes too long.
    *
    * @param isWatched whether {@link Liveness} watches it, too
+   * @param mayResend whether {@link Overdue} may cancel it
    */
-  Exchange send(Reached to, Request request, Flight flight, boolean isWait, boolean isWatched) {
+  Exchange send(
+      Reached to,
+      Request request,
+      Flight flight,
+      boolean isWait,
+      boolean isWatched,
+      boolean mayResend) {
     Address address = to.address();
     if (isWatched) {
       liveness.watch(address, flight);
     }
-    Overdue.Pending pending = overdue.watch(address, flight, isWait);
+    Overdue.Pending pending = overdue.watch(address, flight, isWait, mayResend);
     Exchange exchange = null;
     try {
       exchange = exchange(to, request, flight);
@@ -180,9 +187,16 @@ final class Http {
 
   private HttpResponse<byte[]> sendWith(String credential, Reached to, Request request)
       throws IOException, InterruptedException {
-    HttpClient client = to.exclusive() == null ? clients.of(to.address()) : to.exclusive();
-    return client.send(
-        build(to.address(), request, credential), HttpResponse.BodyHandlers.ofByteArray());
+    HttpRequest built = build(to.address(), request, credential);
+    if (to.exclusive() != null) {
+      return to.exclusive().send(built, HttpResponse.BodyHandlers.ofByteArray());
+    }
+    HttpClient client = clients.borrow(to.address());
+    try {
+      return client.send(built, HttpResponse.BodyHandlers.ofByteArray());
+    } finally {
+      clients.release(client);
+    }
   }
 
   /** In the background: behind a balancer, the leader's own address may drop packets. */
@@ -236,6 +250,6 @@ final class Http {
   }
 
   void disconnect() {
-    clients.close();
+    clients.dropIdleConnections();
   }
 }

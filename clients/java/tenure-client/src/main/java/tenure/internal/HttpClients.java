@@ -10,12 +10,13 @@ import java.util.HashMap;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Consumer;
 import javax.net.ssl.SSLContext;
 
 /**
  * The JDK's clients. Their connections cannot be chosen or closed one by one, so a client stands in
  * for its connections: to drop the idle ones, it is replaced. Requests in flight then finish on the
- * previous client.
+ * previous client, which is closed after the last of them.
  */
 final class HttpClients {
   /** Each has a thread. Further requests use the shared client. */
@@ -23,6 +24,7 @@ final class HttpClients {
 
   private final Settings settings;
   private final Threads threads;
+  private final Consumer<HttpClient> closer;
   private SSLContext tls;
   private HttpClient shared;
 
@@ -31,6 +33,9 @@ final class HttpClients {
 
   /** The clients that serve one request at a time, and so have at most one connection. */
   private final Map<HttpClient, Use> exclusive = new IdentityHashMap<>();
+
+  /** How many requests use each shared client. A closed client would fail a request. */
+  private final Map<HttpClient, Integer> borrowers = new IdentityHashMap<>();
 
   private Threads.Timer expiry = Threads.Timer.NONE;
 
@@ -41,16 +46,33 @@ final class HttpClients {
   }
 
   HttpClients(Settings settings, Threads threads) {
+    this(settings, threads, client -> close(client, threads));
+  }
+
+  HttpClients(Settings settings, Threads threads, Consumer<HttpClient> closer) {
     this.settings = settings;
     this.threads = threads;
+    this.closer = closer;
   }
 
-  /** The shared client for an address. */
-  HttpClient of(Address address) {
-    return of(address, settings.tls() == null ? null : settings.tls().get());
+  /** The shared client for an address. It stays open until {@link #release}. */
+  HttpClient borrow(Address address) {
+    SSLContext latest = settings.tls() == null ? null : settings.tls().get();
+    synchronized (this) {
+      HttpClient client = of(address, latest);
+      borrowers.merge(client, 1, Integer::sum);
+      return client;
+    }
   }
 
-  private synchronized HttpClient of(Address address, SSLContext latest) {
+  synchronized void release(HttpClient client) {
+    borrowers.computeIfPresent(client, (same, count) -> count == 1 ? null : count - 1);
+    if (client != shared && !fallbacks.containsValue(client)) {
+      closeUnlessBorrowed(client);
+    }
+  }
+
+  private HttpClient of(Address address, SSLContext latest) {
     if (latest != tls) {
       tls = latest;
       dropIdleConnections();
@@ -93,11 +115,19 @@ final class HttpClients {
   }
 
   synchronized void giveBack(HttpClient client, boolean isConnected) {
-    exclusive.replace(client, isConnected ? Use.CONNECTED : Use.UNCONNECTED);
+    if (exclusive.replace(client, isConnected ? Use.CONNECTED : Use.UNCONNECTED) == null) {
+      closer.accept(client);
+    }
   }
 
   private synchronized void dropExclusive() {
     expiry.cancel();
+    exclusive.forEach(
+        (client, use) -> {
+          if (use != Use.BUSY) {
+            closer.accept(client);
+          }
+        });
     exclusive.clear();
   }
 
@@ -124,31 +154,35 @@ final class HttpClients {
     }
   }
 
-  /** The garbage collector closes them. A sender may be about to use its client. */
+  /** Later requests open new connections. */
   synchronized void dropIdleConnections() {
+    List<HttpClient> dropped = new ArrayList<>(fallbacks.values());
+    if (shared != null) {
+      dropped.add(shared);
+    }
     shared = null;
     fallbacks.clear();
+    dropped.forEach(this::closeUnlessBorrowed);
     dropExclusive();
   }
 
-  /** Lets the connections go. A lease that is still held opens new ones. */
-  synchronized void close() {
-    List<HttpClient> all = new ArrayList<>(fallbacks.values());
-    all.addAll(exclusive.keySet());
-    all.add(shared);
-    dropIdleConnections();
-    for (HttpClient client : all) {
-      // Before Java 21, only the garbage collector closes a client.
-      if (client instanceof AutoCloseable closeable) {
-        threads.send(
-            () -> {
-              try {
-                closeable.close();
-              } catch (Exception error) {
-                throw new IllegalStateException("HttpClient.close declares no exception", error);
-              }
-            });
-      }
+  private void closeUnlessBorrowed(HttpClient client) {
+    if (!borrowers.containsKey(client)) {
+      closer.accept(client);
+    }
+  }
+
+  private static void close(HttpClient client, Threads threads) {
+    // Before Java 21, only the garbage collector closes a client.
+    if (client instanceof AutoCloseable closeable) {
+      threads.send(
+          () -> {
+            try {
+              closeable.close();
+            } catch (Exception error) {
+              throw new IllegalStateException("HttpClient.close declares no exception", error);
+            }
+          });
     }
   }
 }

@@ -305,7 +305,9 @@ final class Lane {
     }
     Ticket first = trip.tickets.get(0);
     boolean isWatched = first.isWait() || first.budget > UNWATCHED;
-    Exchange exchange = http.send(reached, request(trip), trip.flight, first.isWait(), isWatched);
+    boolean mayResend = trip.tickets.stream().allMatch(ticket -> ticket.call.mayResendEarly());
+    Exchange exchange =
+        http.send(reached, request(trip), trip.flight, first.isWait(), isWatched, mayResend);
     List<Ticket> ended = new ArrayList<>();
     synchronized (this) {
       if (exchange instanceof Answered answered && answered.status() < 429) {

@@ -31,11 +31,14 @@ final class OverdueWatch {
     this.threads = threads;
   }
 
-  /** Cancels the flight if it should be resent, until {@link #forget}. */
-  synchronized Pending watch(Address address, Http.Flight flight, boolean isWait) {
+  /** With {@code mayResend}, cancels the flight if it should be resent, until {@link #forget}. */
+  synchronized Pending watch(
+      Address address, Http.Flight flight, boolean isWait, boolean mayResend) {
     Pending request = rules.request(address, isWait, Time.now());
-    flights.put(request, flight);
-    sweepBy(request.lookAt);
+    if (mayResend) {
+      flights.put(request, flight);
+      sweepBy(request.lookAt);
+    }
     return request;
   }
 
