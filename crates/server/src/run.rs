@@ -114,7 +114,7 @@ impl Job {
         // An acquire that was given up may be granted all the same. The client then withdraws it,
         // and also a lock whose acquire was sent twice.
         if self.is_lock || matches!(code, Ok(Settled::NotAcquired(_)) | Err(_)) {
-            self.close(signals).await;
+            self.close(&mut signals).await;
         }
         let (Settled::Exit(code) | Settled::NotAcquired(code)) = code?;
         if code == killed_by(Signal::INT) {
