@@ -26,6 +26,25 @@
     - ended: {outcome: ran}
     - busy_calls: 3
 
+- name: an attempt that the program has supplied is not resent while its node is paused
+  wrappers: [once]
+  play: silence
+  sampled: true
+  cluster: hidden nodes
+  client: {timeout_ms: 25000, send_timeout_ms: 9500}
+  steps:
+    - reach: {through: list, first: follower}
+    - hold
+    - call: {ended: {outcome: in_progress}}
+    - idle_client
+    - freeze
+    - start: {attempt: mine}
+    # The pause lasts until this later call has found the node silent, and has left it.
+    - idle_call
+    - heal
+    # After a resend, the outcome would be unknown.
+    - ended: {outcome: in_progress}
+
 - name: a new client leaves a silent first endpoint
   wrappers: one
   play: silence
