@@ -72,7 +72,7 @@ def test_the_steps_are_printed_without_those_of_a_poller(crash_test: CrashTest) 
 @pytest.mark.parametrize(
     ("delivery", "command"),
     [
-        pytest.param(REQUEST, service("writes", "late_write"), marks=pytest.mark.sample, id="url"),
+        pytest.param(REQUEST, service("writes", "late_write"), id="url"),
         pytest.param(MESSAGE, worker("acknowledge_first", "no_receipt"), id="send"),
     ],
 )

@@ -71,9 +71,7 @@ def test_a_service_that_exits_after_a_broken_connection_is_restarted(crash_test:
         ("in_memory", UNIQUE, "duplicate after a restart", "repeated"),
         ("claim_first", UNIQUE, BEFORE_INSERT, "missing"),
         ("expiring_lock", LOCK, "kill before REDIS_PORT set result", "repeated"),
-        pytest.param(
-            "lasting_lock", [*UNIQUE, *REDIS], BEFORE_INSERT, "stuck", marks=pytest.mark.sample
-        ),
+        ("lasting_lock", [*UNIQUE, *REDIS], BEFORE_INSERT, "stuck"),
     ],
     ids=lambda value: value if isinstance(value, str) and " " not in value else "",
 )

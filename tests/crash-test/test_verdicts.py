@@ -25,7 +25,6 @@ def test_a_durable_job_needs_the_recovery_that_its_finding_suggests(crash_test: 
     expect(crash_test, "valid", "durable_job poller", *flags)
 
 
-@pytest.mark.sample
 def test_a_duplicate_may_get_200_after_201(crash_test: CrashTest) -> None:
     summary = expect(crash_test, "valid", "created_then_ok", *CONCURRENT)
     assert not is_listed(summary, "bodies")
