@@ -206,6 +206,8 @@ pub(crate) enum Command {
     /// fault show the steps and effects of a request. Then each trial sends a fresh key, breaks one
     /// step, retries as a good caller does, and counts the effects. The service needs no changes.
     ///
+    /// With --own-lock, it tests a service that does not use Tenure, and starts no cluster.
+    ///
     /// The requests are real, and their effects stay: use a test database.
     #[command(after_help = crash_test::AFTER_HELP)]
     CrashTest(Box<crash_test::Args>),

@@ -177,13 +177,16 @@ async fn duplicate(
     let reply = request.last_reply().unwrap_or(Reply::None);
     if let Some(done) = reply.answer().filter(|answer| answer.can_mean_done()) {
         rig.done.replace(Some(done.clone()));
+        // No caller has to retry this response, even if it is a 409.
+        rig.has_seen_bare_conflict.set(false);
         return Ok(());
     }
     // If the duplicate has repeated an effect, the trials will report that.
     ensure!(
         !expected.cover(&rig.effects(&request.values, routes).await?),
         "a duplicate without a fault got {reply}, which does not tell a caller that the work is \
-         done. A 401, 403, 429, 5xx or Retry-After never does"
+         done. A 401, 403, 429, 5xx or Retry-After never does. If a unique key has refused the \
+         duplicate, catch that error, and respond with the first result or with 409"
     );
     Ok(())
 }

@@ -75,7 +75,7 @@ const DONE_WITH_THE_WRITES: Remedy = Remedy {
 };
 const EXPIRING_LOCK: Remedy = Remedy {
     text: "replace the lock with a unique key in the same transaction as the writes. If the lock \
-           does expire, raise --own-lock",
+           does expire, raise --own-lock. If the service stores responses under the key, store no 5xx",
     page: OWN_REMEDIES,
 };
 const SAME_RESPONSE: Remedy = Remedy {
