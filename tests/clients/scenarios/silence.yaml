@@ -42,8 +42,8 @@
     # The pause lasts until this later call has found the node silent, and has left it.
     - idle_call
     - heal
-    # After a resend, the outcome would be unknown.
-    - ended: {outcome: in_progress}
+    # After a resend, the outcome would be unknown, and the error would name the attempt.
+    - ended: {outcome: in_progress, attempt: null}
 
 - name: a new client leaves a silent first endpoint
   wrappers: one
