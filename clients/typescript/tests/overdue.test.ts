@@ -41,7 +41,8 @@ class Scene {
   }
 
   send(to: Peer, kind: Kind = "repeatable"): Progress {
-    return { ...to, kind, isSent: true, since: this.now, changes: this.rules.changes };
+    const [changes, minDialMs] = [this.rules.changes, this.rules.minDialMs(to.address)];
+    return { ...to, kind, isSent: true, since: this.now, changes, minDialMs };
   }
 
   dial(to: Peer): Progress {
@@ -257,6 +258,32 @@ test("a slow dial is left if an endpoint responds, and the next one gets more ti
     [scene.pass(312).verdict(next), scene.pass(1).verdict(next)],
     ["stay", "inquire"],
   );
+});
+
+test("a slow dial that is left does not delay the other requests to its address", () => {
+  const scene = new Scene("b:1");
+  const request = scene.probed();
+  const dials = Array.from({ length: 8 }, () => scene.pass(20).dial(A));
+  for (const dial of dials) {
+    scene.pass(dial.since + 250 - scene.now).hear(B, "b:1");
+    assert.equal(scene.verdict(dial), "slow_dial");
+  }
+  // The probe is 410 ms old.
+  assert.equal(scene.verdict(request), "silent");
+});
+
+test("successive dials get more time, until one connects", () => {
+  const scene = new Scene("b:1");
+  const timeUntilLeft = () => {
+    const dial = scene.dial(A);
+    while (scene.verdict(dial) !== "slow_dial") {
+      scene.pass(1).hear(B, "b:1");
+    }
+    return scene.now - dial.since;
+  };
+  assert.deepEqual([timeUntilLeft(), timeUntilLeft(), timeUntilLeft()], [250, 313, 392]);
+  scene.rules.connected(A.address, 1);
+  assert.equal(timeUntilLeft(), 250);
 });
 
 test("a dial is not left for a distant leader, or with a region", () => {

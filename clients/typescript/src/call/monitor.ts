@@ -31,6 +31,7 @@ export class Watch implements Observer, Progress {
   isSent = true;
   since: number;
   changes: number;
+  readonly minDialMs: number;
   /** How long the setup of its connection has taken, if the transport tells. */
   setupMs = 0;
   /** Its place among the monitor's requests, or -1. */
@@ -44,6 +45,7 @@ export class Watch implements Observer, Progress {
   ) {
     this.since = monitor.now();
     this.changes = monitor.rules.changes;
+    this.minDialMs = monitor.rules.minDialMs(address);
   }
 
   dialling(): "greet" | "send" {

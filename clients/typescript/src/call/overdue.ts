@@ -51,6 +51,8 @@ export interface Progress extends Peer {
   readonly since: number;
   /** {@link Overdue.changes} at the send. */
   readonly changes: number;
+  /** {@link Overdue.minDialMs} at the start, so that concurrent dials do not prolong each other. */
+  readonly minDialMs: number;
 }
 
 /** After "inquire", the request stays, and questions may be due. */
@@ -84,6 +86,7 @@ export class Overdue {
   #askedAt = -Infinity;
   #turn = 0;
   readonly #setupMs = new Map<Address, number>();
+  readonly #minDialMs = new Map<Address, number>();
   readonly #ips = new Map<Address, readonly string[]>();
   readonly #suspects = new Map<string, Suspect>();
   readonly #asking = new Map<string, number>();
@@ -93,6 +96,12 @@ export class Overdue {
   /** Notes how long the setup of a connection has taken, including its first response. */
   connected(address: Address, tookMs: number): void {
     this.#setupMs.set(address, tookMs);
+    this.#minDialMs.delete(address);
+  }
+
+  /** The minimum time for a dial that starts now. It grows while dials to the address are left. */
+  minDialMs(address: Address): number {
+    return this.#minDialMs.get(address) ?? OVERDUE_MIN_MS;
   }
 
   /** Notes any response of the cluster. If the leader has changed, returns the previous one. */
@@ -212,7 +221,7 @@ export class Overdue {
       return ["stay", Infinity];
     }
     const ageMs = now - request.since;
-    const leftMs = Math.max(OVERDUE_MIN_MS, this.#twoSetupsMs(request)) - ageMs;
+    const leftMs = Math.max(request.minDialMs, this.#twoSetupsMs(request)) - ageMs;
     if (leftMs > 0) {
       // A dial takes several turns of the event loop, and only a look notices a stall between them.
       return ["stay", Math.min(leftMs, LOOK_MS)];
@@ -222,7 +231,7 @@ export class Overdue {
       return ["inquire", LOOK_MS];
     }
     // The next dial gets a quarter more: if all dials have become slower, one must get to its end.
-    this.connected(request.address, (1.25 * ageMs) / 2);
+    this.#minDialMs.set(request.address, Math.max(1.25 * ageMs, this.minDialMs(request.address)));
     this.#incidentAt = now;
     return ["slow_dial", LOOK_MS];
   }
