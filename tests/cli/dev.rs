@@ -13,7 +13,7 @@ fn dev_suggests_its_http_ports() {
     for flags in [&[][..], &["--test"]] {
         let (ports, data) = (Ports::draw(), tempfile::tempdir().unwrap());
         let base = format!("--base-port={}", ports.base);
-        let mut dev = tenure(&["dev", "--nodes=1", "-o", "text", &base]);
+        let mut dev = tenure(&["dev", "--nodes=1", "-o", "table", &base]);
         dev.args(flags).env("TMPDIR", data.path()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut dev = Process::start(&mut dev);
         let said = BufReader::new(dev.0.stderr.take().unwrap());

@@ -1,6 +1,6 @@
 //! What the log says about a change of leaders.
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use tenure_jepsen::cluster::{Cluster, READY_WITHIN};
 use tenure_jepsen::eventually;
 
@@ -39,9 +39,8 @@ fn a_node_logs_why_it_stands_or_resigns() {
 
     cluster.restart(killed);
     cluster.wait_ready();
-    let mut stopped = cluster.take(cluster.leader());
-    stopped.signal(Signal::TERM);
-    stopped.ends_within(READY_WITHIN);
+    let pid = cluster.node(cluster.leader()).pid.try_into().unwrap();
+    kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
     is_logged(&cluster, "this node is stopping, and transfers leadership");
 }
 

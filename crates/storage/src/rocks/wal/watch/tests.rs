@@ -163,7 +163,9 @@ fn the_vote_outlasts_each_loss_of_an_older_file() {
         assert_eq!(log.watch.find_loss(), Some(Loss { file, how }));
         log.save().unwrap();
         assert_eq!(log.watch.find_loss(), None);
-        assert!(log.after_kill().unwrap().get(Family::Meta, b"vote").unwrap().is_some(), "{how}");
+        // A copy of the open database would race with the compaction of these entries.
+        drop((log.watch, log.db));
+        assert!(open(&log.dir).unwrap().get(Family::Meta, b"vote").unwrap().is_some(), "{how}");
     }
 }
 
