@@ -364,3 +364,10 @@ def test_a_socket_of_another_library_connects_in_one_piece(monkeypatch: pytest.M
             client.get("mail", "1")
         monkeypatch.undo()
     assert (timeouts[0] or 0) > 4 * SLOW_DIAL
+
+
+def test_a_dial_that_is_left_does_not_prolong_those_in_flight(world: World) -> None:
+    send, began = world.send(B), world.now
+    for peer in [world.dial(send) for _ in range(8)]:
+        assert world.wait_for_dial(send, peer)
+    assert world.now - began < 0.15

@@ -60,6 +60,8 @@ class Peer:
 
     target: Target | None = None
     dialled_at = math.inf
+    slow_after: float | None = None
+    """The seconds after which its dial is slow, by what was known when the dial began."""
 
 
 class Overdue:
@@ -94,7 +96,7 @@ class Overdue:
 
     def dialling(self, peer: Peer, address: Address, socket_address: object) -> None:
         """Notes the start of a dial. If the peer has a target already, that one has failed."""
-        peer.dialled_at = clock.monotonic()
+        peer.dialled_at, peer.slow_after = clock.monotonic(), self._slow_dial.get(address)
         if peer.target is not None:
             peer.target.overdue_at = peer.dialled_at
         known = self._targets.setdefault(address, {})
@@ -155,7 +157,8 @@ class Overdue:
             return GAP_MIN
         # Asking the only address again helps only behind a balancer, so a first dial gets longer.
         first = 0.0 if self._has_others(peer.target) else SILENCE
-        usual = min(self._slow_dial.get(address, first), self._cluster.dial_timeout - GAP_MIN)
+        usual = first if peer.slow_after is None else peer.slow_after
+        usual = min(usual, self._cluster.dial_timeout - GAP_MIN)
         if age < (slow := max(self.dial_after, usual)):
             return slow - age
         peer.target.overdue_at = now
