@@ -39,7 +39,7 @@ export function drawOverview({ cluster, history, storage }) {
     Term: cluster?.term,
     Records: storage?.records === undefined ? undefined : count(storage.records),
     "Backup age": storage && backupAge(storage),
-    Steals: last && count(total("stolen")),
+    Takeovers: last && count(total("stolen")),
     "Lost leases": last && count(total("lease_lost")),
     Waiters: last && count(last.waiters),
     "Purge backlog": last && count(last.purge_backlog),
