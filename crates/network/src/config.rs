@@ -151,7 +151,7 @@ impl Default for Config {
     }
 }
 
-/// What a node does to its cluster without an operator, besides moving leadership.
+/// What a node does to its cluster without an operator.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Policy {
