@@ -159,7 +159,9 @@ impl Report {
             Outcome::Refused(status) => return format!("{trial}: ok, {status} without an effect"),
             Outcome::AwaitsOperator => return format!("{trial}: ok, awaits an operator"),
             Outcome::Locked => {
-                return format!("{trial}: no final response yet, so it is checked again at the end");
+                return format!(
+                    "{trial}: no final response yet, so it is checked again at the end"
+                );
             }
             Outcome::NotTested(why) => format!("{trial}: not tested: {why}"),
             Outcome::Invalid(_) => format!("{trial}: INVALID"),
