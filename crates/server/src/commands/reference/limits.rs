@@ -87,7 +87,7 @@ fn clients() -> String {
         "wait for a record in progress" => "{}, in several requests; {} ms by default",
             time(defaults::WAIT_MAX_MS), defaults::WAIT_MS;
         "call timeout, including retries" => "{}, plus its wait", time(defaults::TIMEOUT_MS);
-        "request timeout, before trying another node" => "{}, plus its wait",
+        "send timeout, before trying another node" => "{}, plus its wait",
             time(defaults::SEND_TIMEOUT_MS);
         "connect timeout" => "{}", time(defaults::DIAL_TIMEOUT_MS);
         "retry backoff" => "{}, doubling up to {}, with jitter",
