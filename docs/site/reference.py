@@ -258,6 +258,18 @@ class Reference:
             kind, text = self.meaning(as_field(header))
             yield f"- `{header['name']}` ({kind}): {text}{where}"
 
+    def response_headers(self) -> Iterator[str]:
+        found = {
+            name: self.resolved(header)
+            for route in self.routes.values()
+            for response in route["responses"].values()
+            for name, header in self.resolved(response).get("headers", {}).items()
+            if name_of(header)
+        }
+        for name, header in sorted(found.items()):
+            kind, text = self.meaning(as_field(header))
+            yield f"- `{name}` ({kind}): {text}"
+
     def errors(self) -> Iterator[str]:
         yield (
             "[Errors and exit codes](errors.md) explains each code. "
@@ -299,6 +311,8 @@ class Reference:
         yield table(["field", "type", "meaning"], rows)
         yield "## Request headers"
         yield "\n".join(self.headers())
+        yield "## Response headers"
+        yield "\n".join(self.response_headers())
         yield "## Errors"
         yield from self.errors()
         yield "## Types"
