@@ -166,10 +166,10 @@ impl Recovery {
             && let Some(running) = running_voters::find(&survey.members, id, false).await?
         {
             say(format_args!(
-                "tenure: nothing was done: {running}. A recovery would stop that cluster permanently. \
-                 Stop all of its nodes first, or rehearse with `tenure backup save --stale`. If \
-                 that node cannot return, and a proxy or something else has its address, pass \
-                 --ignore-running-voters"
+                "tenure: nothing was done: {running}. A recovery would stop that cluster, which \
+                 would stay down until you undo the recovery. Stop all of its nodes first, or \
+                 rehearse with `tenure backup save --stale`. If that node cannot return, and a \
+                 proxy or something else has its address, pass --ignore-running-voters"
             ));
             return Ok(output::exit(USAGE));
         }

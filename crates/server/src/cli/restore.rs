@@ -154,11 +154,11 @@ impl Args {
                 running_voters::find(&old, member.id, self.silence_is_stopped).await?
         {
             say(format_args!(
-                "tenure: nothing was done: {running}. A restore would stop that cluster permanently, \
-                 and lose its results since the backup. If only node {id} has lost its disk, run \
-                 `tenure cluster replace {id}` instead. Otherwise stop all old nodes first. If that \
-                 node cannot return, and a proxy or something else has its address, pass \
-                 --ignore-running-voters"
+                "tenure: nothing was done: {running}. A restore would stop that cluster until you \
+                 undo the restore, and the new cluster would lack all results since the backup. If \
+                 only node {id} has lost its disk, run `tenure cluster replace {id}` instead. \
+                 Otherwise stop all old nodes first. If that node cannot return, and a proxy or \
+                 something else has its address, pass --ignore-running-voters"
             ));
             return Ok(output::exit(USAGE));
         }
