@@ -102,9 +102,12 @@ pub(crate) enum Command {
     Find(find::Args),
     /// Show the history of a record: its commands, takeovers and refusals
     ///
-    /// The node that receives the request searches its log. Outcomes are kept only in memory, so
-    /// older ones show as "unknown"; another node may still have them. Most duplicates do not enter
-    /// the log.
+    /// The node that receives the request searches its log, which has the last 50,000 to 100,000
+    /// entries. Most duplicates do not enter the log.
+    ///
+    /// Until it restarts, the node also remembers the outcomes of the last 131,072 commands, and
+    /// the last 8,192 takeovers and other unusual endings. Older outcomes show as "unknown";
+    /// another node may still have them.
     History(history::Args),
 
     /// Run a command once across machines; duplicates get its output and exit code
@@ -124,8 +127,18 @@ pub(crate) enum Command {
     /// if the whole machine is paused for longer than the lease, or if the helper is killed and
     /// descendants of CMD survive. Use the fencing token to protect writes.
     ///
-    /// INT, TERM, HUP, QUIT, USR1, USR2 and Ctrl-Z are forwarded to CMD, which can use the terminal
-    /// as it would under flock. CMD has finished when it has exited and its output is closed.
+    /// INT, TERM, HUP, QUIT, USR1 and USR2 are forwarded to CMD and to its descendants in its
+    /// process group. Under cron or systemd, CMD has its own process group. CMD has finished when
+    /// it has exited and its output is closed.
+    ///
+    /// At a terminal, CMD stays in the caller's process group. It can read standard input and
+    /// /dev/tty, so sudo and ssh can ask for a password. Pass `--stdin /dev/null` to give it no
+    /// input. Its standard output and standard error are pipes, because they are recorded, so a
+    /// full-screen program needs `>/dev/tty`.
+    ///
+    /// Ctrl-C reaches CMD once. If CMD dies of that signal, so does `tenure run`. A signal to the
+    /// whole process group, such as `kill %1`, can reach CMD twice. Ctrl-Z suspends CMD and also
+    /// stops the heartbeats. `fg` continues the job, unless its lease has expired.
     #[command(after_help = "Examples:
   tenure run --scope cron --key report --every day -- ./report  # once a day, on one machine
   tenure run --scope deploy --key v42 --wait 60s -- ./migrate   # wait for another caller's run
@@ -140,7 +153,21 @@ pub(crate) enum Command {
     ///
     /// A reverse proxy for one upstream. The first request with a key is forwarded. Its retries get
     /// the stored response, from any proxy instance of the service. Other requests pass through.
-    /// SIGTERM drains the proxy, and SIGHUP reloads its settings, secrets and certificates.
+    ///
+    /// A route matches its path and everything below it. It also matches each spelling that some
+    /// server reads as that path. For /payments, examples are //payments, /./Payments, /%70ayments,
+    /// /payments;a, /payments.json and /index.php/payments. If any reading of a path selects a
+    /// webhook route, the request needs that route's signature. A route that exempts a path, from a
+    /// signature or with `pass_through`, applies only to the spelling that you configured.
+    ///
+    /// SIGHUP reloads the settings, secrets and certificates. If any of them is invalid, the proxy
+    /// keeps the old ones. A change of the listen addresses, the connection limit or the log format
+    /// needs a restart.
+    ///
+    /// SIGTERM drains the proxy: /readyz fails, and the proxy keeps serving for --drain-delay. Then
+    /// deduplicated requests finish and are recorded, which can take up to five minutes in a
+    /// cluster outage. Other requests get 10 seconds to finish. A second signal stops the proxy at
+    /// once.
     Proxy(Box<proxy::Args>),
     /// Start a command, and stop it when its lease ends; started by `tenure run`
     #[command(hide = true)]
@@ -192,6 +219,9 @@ pub(crate) enum Command {
     /// join it. Fencing tokens continue far above those of the old cluster, so downstream token
     /// checks keep working. Actions that were in progress can be taken over after --hold. Results
     /// stored after the backup are lost, so duplicates of those actions run again.
+    ///
+    /// When root runs this command, an existing data directory keeps its owner, and a new one gets
+    /// the owner of its parent.
     Restore(restore::Args),
     /// Rebuild a cluster from one node after a majority of the disks are permanently lost
     ///
@@ -199,6 +229,8 @@ pub(crate) enum Command {
     /// creates a new cluster from the disk of one survivor. Writes that never reached this disk are
     /// lost, even if they were acknowledged. Stop all nodes, run `tenure recover inspect` on each
     /// survivor, and recover from the one with the highest last log ID.
+    ///
+    /// When root runs this command, the data directory keeps its owner.
     Recover(recover::Args),
     /// Crash your service at each step of a request, and check for repeated or lost effects
     ///

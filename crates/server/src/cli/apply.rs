@@ -55,9 +55,17 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with_all = ["dry_run", "reinstate", "skip_refused"])]
     check: bool,
     /// Refuse the file if there is any warning
+    ///
+    /// A warning names a scope that probably matches too little or too much: a policy on `shop`
+    /// when a role also has `shop.*`, a quota on `mail/` without the `*`, or a role for `pay*` that
+    /// also covers `payroll/*`.
     #[arg(long, conflicts_with = "skip_refused")]
     strict: bool,
     /// Accept this credential's secret although it was revoked or replaced; may be repeated
+    ///
+    /// Without this flag, an entry with such a secret is skipped with a warning. If the secret's
+    /// overlap has not ended, the command fails instead. The cluster remembers up to 10,000 such
+    /// secrets. At that limit, it first forgets those that were rotated with an overlap.
     #[arg(long, value_name = "ID", value_parser = CredentialId::new)]
     reinstate: Vec<CredentialId>,
     /// Skip each credential that the cluster refuses or whose secret is unreadable, and apply the rest

@@ -142,7 +142,9 @@ enum Action {
     /// Set the preferred regions for the leader
     ///
     /// Leadership moves to the first listed region that has a healthy voter. It moves at most once
-    /// a minute, and not to a region whose nodes have just failed or recovered.
+    /// a minute, and not within 15 election timeouts after a voter in the target region has failed
+    /// or returned. With auto, it moves once a region has 1.5 times as many first attempts as the
+    /// leader's region, and at least 300 more.
     Prefer {
         /// Regions in order of preference; auto, for the region that sent the most first attempts
         /// in the last five minutes; or none
@@ -152,6 +154,10 @@ enum Action {
     /// Raise the cluster version after all members are upgraded. You cannot roll back afterwards
     Finalize,
     /// Take a snapshot on the node and print its hash; equal hashes mean equal states
+    ///
+    /// To check that the nodes have identical state, compare the hashes that this command prints on
+    /// each node. Only hashes at the same log index are comparable, so run it on all nodes at once,
+    /// without load. It reads every record, so raise --deadline if you have millions.
     Snapshot,
 }
 

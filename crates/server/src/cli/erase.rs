@@ -58,6 +58,11 @@ pub(crate) struct Erase {
     /// Erase records completed since this time, so that their actions run again. Given 15m or
     /// 2026-12-01T14:30:00Z, the command only counts them, and prints the cluster time to pass
     /// instead
+    ///
+    /// The conversion to cluster time is uncertain if the cluster had an outage before the node
+    /// joined. If a record could then be on either side of the cutoff, the command refuses, and
+    /// prints two cluster times. Pass the earlier time to erase such records, or the later time to
+    /// keep them.
     #[arg(long, value_name = "TIME", conflicts_with = "in_progress")]
     completed_since: Option<Since>,
     /// Treat SCOPE as a service name of the proxy or middleware, and erase in all of its scopes

@@ -56,6 +56,9 @@ pub(crate) struct Args {
     revoke: Vec<CredentialId>,
     /// File with an admin credential to accept in the new cluster. Without it, a new one is printed.
     /// A secret that was revoked, or rotated without an overlap, is skipped
+    ///
+    /// After skipping the file, the command prints a new credential only if the backup has no admin
+    /// credential without an expiry.
     #[arg(long, value_name = "FILE")]
     admin_credential_file: Option<PathBuf>,
     /// The Kubernetes Secret that is mounted as --admin-credential-file, for messages
@@ -83,6 +86,9 @@ pub(super) struct Beginning {
     old_cluster_stopped: bool,
     /// Continue even though another voter of the old cluster seems to be running, for example because
     /// another cluster uses its address now
+    ///
+    /// A voter seems to be running if it responds to /readyz with 200, demands a client certificate,
+    /// or accepts connections and stays silent for 30 seconds. An unreachable voter counts as stopped.
     #[arg(long)]
     pub(super) ignore_running_voters: bool,
     /// How long the new cluster refuses to grant leases, so that holders from the old cluster have
