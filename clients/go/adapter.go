@@ -43,6 +43,10 @@ type Rows interface {
 
 // An Adapter lets [Transact] use a database library whose transactions have the type Tx. Test a
 // custom adapter with tenuretest.CheckAdapter.
+//
+// With GORM, begin with db.WithContext(ctx).Begin(options), and query with
+// tx.Statement.ConnPool.QueryContext. On MySQL, do not let GORM begin the transaction. Instead,
+// wrap the *sql.Tx from the Transaction function of [Database.Adapter], which turns autocommit off.
 type Adapter[Tx any] struct {
 	Dialect Dialect
 	// Schema is the PostgreSQL schema or MySQL database that contains the table tenure_receipts.

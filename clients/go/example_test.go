@@ -176,6 +176,8 @@ func (p *partition) MarkDone(m Message)   { p.done = m.Offset + 1 }
 func (p *partition) Commit()              { fmt.Println("committed", p.done) }
 func (p *partition) DeadLetter(m Message) { fmt.Println("dead letter", m.Offset) }
 
+// This is a complete batch consumer, in which topic stands for one partition. It dead-letters a
+// message that can never succeed, and seeks back to the first message that may succeed later.
 func ExampleOnceMany() {
 	held := must(client.Lease(ctx, "orders", "held"))
 	notKept := &tenure.Payload{Type: "application/vnd.tenure.no-result"}

@@ -20,6 +20,7 @@ import (
 //
 // With the adapters of database/sql and pgx, requests with a lease leave one connection of a limited
 // pool free, so that a body may also read through the pool. A further request waits until ctx ends.
+// Requests without a lease can still exhaust the pool.
 func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...tenure.Option) (T, error) {
 	if lease := LeaseFrom(ctx); lease != nil {
 		withOwnContext := func(_ context.Context, tx Tx) (T, error) { return body(ctx, tx) }

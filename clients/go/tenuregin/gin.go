@@ -47,6 +47,9 @@ func PrincipalFromKey(key string) func(*http.Request) string {
 // is stored: outer middleware may still render the error. A complete 2xx, such as a 204, is stored
 // despite an error, subject to the usual limits, such as [idempotency.Options.ResponseLimit] and
 // [idempotency.Options.Store].
+//
+// A handler can pass its [gin.Context] wherever Tenure takes a context. That context is cancelled
+// on the loss of the lease only if you set the engine's ContextWithFallback.
 func Middleware(once *idempotency.Middleware) gin.HandlerFunc {
 	return func(c *gin.Context) {
 		request, outer := c.Request, c.Writer

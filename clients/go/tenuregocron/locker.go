@@ -108,6 +108,10 @@ type Locker struct {
 // After a late run, the next tick can fall into the gap, and is then skipped. [WithPeriod] prevents
 // that by ending each gap with its period at the latest, so runs can then start less than gap
 // apart.
+//
+// A locker has one gap and one period, so give jobs with another period their own locker, with
+// [gocron.WithDistributedJobLocker]. For a job without a fixed period, such as a monthly job, omit
+// [WithPeriod].
 func NewLocker(client *tenure.Client, scope string, gap time.Duration, opts ...Option) (*Locker, error) {
 	o := newOptions(opts)
 	// Else a wrong setting would show only at the first run, which may be in a month.
