@@ -60,6 +60,11 @@ impl ClientBuilder {
     ///
     /// Each string may be a comma-separated list, like `TENURE_ENDPOINTS`. `https://` turns TLS on.
     /// An invalid address is skipped, and a warning is logged.
+    ///
+    /// If a connection to an endpoint is slow to open, the client also dials the next endpoint, and
+    /// uses the first that responds. A single endpoint is dialed again, which reaches the next IP
+    /// address of its name, or another node behind its load balancer. With a region, the client
+    /// dials endpoints one at a time.
     pub fn endpoints<E: Into<String>>(mut self, endpoints: impl IntoIterator<Item = E>) -> Self {
         self.config.endpoints = endpoints.into_iter().map(Into::into).collect();
         self

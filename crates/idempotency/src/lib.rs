@@ -138,6 +138,8 @@
 //!   event streams and downloads.
 //! - Trailers, response extensions and protocol upgrades (1xx) are not stored. The trailers of a
 //!   request do not reach its handler.
+//! - If a handler reports success although its receipt failed, the client gets an empty 500, not
+//!   the problem `response_broken`.
 //! - The header fields of a request are not part of its fingerprint. Neither is the path prefix
 //!   that `Router::nest` removes before the layer sees the path. Put the layer outside of the nest,
 //!   or give each nested router its own layer with its own service name.

@@ -40,17 +40,30 @@ impl Client {
     /// starts. If a result is too large, its record is completed without it
     /// ([`NotKept`](crate::NotKept)).
     ///
+    /// This example handles one poll of one partition. It returns the offset of the first message
+    /// that is not done. Commit that offset, and seek back to it, or the next poll skips that
+    /// message.
+    ///
     /// ```no_run
     /// # struct Message { id: u64, offset: u64 }
     /// # async fn handle(_: &Message) -> std::io::Result<()> { Ok(()) }
-    /// # fn commit(_: u64) {}
-    /// # async fn consume(client: tenure_client::Client, messages: Vec<Message>) {
-    /// let many = client.once_many("orders", &messages, |message| message.id);
-    /// let outcomes = many.run(|message, _lease| handle(message)).await;
-    /// if let Some(last) = messages[..outcomes.commit].last() {
-    ///     commit(last.offset + 1);
+    /// # async fn dead_letter(_: &Message) {}
+    /// use tenure_client::{Client, LeaseError, OnceError};
+    ///
+    /// async fn process_batch(client: &Client, messages: &[Message]) -> Option<u64> {
+    ///     let many = client.once_many("orders", messages, |message| message.id);
+    ///     let outcomes = many.run(|message, _lease| handle(message)).await;
+    ///     let Some(stuck) = messages.get(outcomes.commit) else {
+    ///         return messages.last().map(|last| last.offset + 1);
+    ///     };
+    ///     match &outcomes.items[outcomes.commit] {
+    ///         Err(OnceError::Lease(LeaseError::FingerprintMismatch { .. })) => {
+    ///             dead_letter(stuck).await;
+    ///             Some(stuck.offset + 1)
+    ///         }
+    ///         _ => Some(stuck.offset),
+    ///     }
     /// }
-    /// # }
     /// ```
     pub fn once_many<I, K: Key>(
         &self,
