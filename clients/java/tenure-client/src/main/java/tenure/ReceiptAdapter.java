@@ -13,6 +13,13 @@ import java.util.function.Consumer;
  * that commit with your writes to make them happen exactly once. Implement {@link #dialect}, {@link
  * #transaction} and {@link #query}, and test the adapter with {@link ReceiptContract}.
  *
+ * <p>With jOOQ, the bodies of {@link #transaction} and {@link #query} are:
+ *
+ * <pre>{@code
+ * db.transaction(tx -> work.accept(tx.dsl()));
+ * return List.of(transaction.fetch(sql, (Object[]) values).intoArrays());
+ * }</pre>
+ *
  * @param <Tx> the library's transaction object, which your transaction body receives
  */
 public interface ReceiptAdapter<Tx> {

@@ -111,6 +111,8 @@ public final class ReceiptOptions {
    * Returns a copy that sets the database schema that contains the table {@code tenure_receipts},
    * or on MySQL its database. Pass the name without quotes. The default is the connection's current
    * schema.
+   *
+   * <p>Pass the same options to {@code Receipts.schema} and {@code Receipts.sweep}.
    */
   public ReceiptOptions schema(String schema) {
     if (requireNonNull(schema, "schema").isEmpty() || schema.indexOf('\0') >= 0) {

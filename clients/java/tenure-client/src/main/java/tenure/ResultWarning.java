@@ -44,6 +44,11 @@ public final class ResultWarning {
    * {@code unreadable} if it is stored but cannot be deserialized, {@code not_kept} if a
    * placeholder is stored instead, or {@code not_recorded} if its background write failed after
    * {@link Options#returnEarly}.
+   *
+   * <p>A UUID, time, decimal or enum in a map of objects causes {@code other_type}: declare its
+   * type. An interface, or a subclass with more fields, causes {@code unreadable}: annotate it with
+   * {@code JsonTypeInfo}. A {@code READ_ONLY} property that has a value causes {@code not_kept}:
+   * return a record with that value.
    */
   public String reason() {
     if (kind == null) {

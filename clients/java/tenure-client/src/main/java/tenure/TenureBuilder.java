@@ -59,6 +59,16 @@ public final class TenureBuilder {
    * Sets the addresses of one or more nodes of the cluster, as {@code host:port} with the HTTP or
    * RPC port, or of a gateway, as {@code https://host}. Each argument may be a comma-separated
    * list. The default is the environment variable {@code TENURE_ENDPOINTS}.
+   *
+   * <p>Java's HTTP client connects only to the first IP address of a host name. If that address
+   * fails or goes silent, Tenure falls back to the name's other addresses. With TLS, it verifies
+   * the name before it sends any request, so a certificate that has only the IP address is refused.
+   *
+   * <p>The fallback sends the IP address in the {@code Host} header, so a gateway that routes by
+   * that header cannot serve it. There is no fallback through an HTTP proxy, or with your own
+   * {@link #sslContext}, which includes a Spring SSL bundle. In these cases, give each node its own
+   * endpoint. To keep the fallback with TLS, use {@link #ca}, {@code TENURE_CA} or the JVM's
+   * default trust store.
    */
   public TenureBuilder endpoints(String... endpoints) {
     return endpoints(List.of(endpoints));

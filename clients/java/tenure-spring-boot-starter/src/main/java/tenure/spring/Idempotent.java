@@ -19,6 +19,9 @@ import org.springframework.transaction.annotation.Isolation;
  *
  * <p>The scope and the durations may contain property placeholders, such as <code>${mail.ttl}
  * </code>.
+ *
+ * <p>An invalid annotation fails at startup, for example if its method is private, or returns a
+ * {@code Mono} or a {@code ResponseEntity}.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)

@@ -26,7 +26,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.postgresql.ds.PGSimpleDataSource;
 import tenure.Tenure;
 
-/** Compiles and runs each snippet of the manual's page. A comment says what it prints. */
+/** Compiles and runs each example of the manual's page. A comment says what it prints. */
 @Timeout(300)
 @ExtendWith(TenureExtension.class)
 class ManualTest {
@@ -51,6 +51,8 @@ class ManualTest {
     String page =
         Files.readString(Path.of("../../../docs/use/java.md"))
             .replace("localhost:7601", cluster.endpoints().get(0));
+    String linked = Files.readString(Path.of("../tenure-client/examples/Batches.java"));
+    page += "```java\n" + linked + "```";
     Map<String, String> sources = new LinkedHashMap<>();
     List<String> arguments = new ArrayList<>(List.of("-proc:none", "-d", folder.toString()));
     for (Matcher block = BLOCK.matcher(page); block.find(); ) {

@@ -30,6 +30,21 @@ import tenure.InvalidArgumentException;
  * consumers. A listener that returns a future or a {@code Mono}, or has {@code asyncAcks}, is
  * protected only if it is a {@code @KafkaListener} without a container transaction. An
  * {@code @Async} listener that returns {@code void} is not protected.
+ *
+ * <p>In a listener that returns a future or a {@code Mono}, or has {@code asyncAcks}, avoid {@code
+ * Consumer} arguments and container transactions, because retries run on another thread.
+ *
+ * <p>With a {@code KafkaTransactionManager}, set its transaction synchronization to {@code
+ * SYNCHRONIZATION_ON_ACTUAL_TRANSACTION}. Otherwise the starter cannot see commits, and refuses to
+ * run the method.
+ *
+ * <p>A listener that sends replies sends none for a duplicate whose stored result is unreadable.
+ *
+ * <p>A batch listener should throw a {@code BatchListenerFailedException} that names the failed
+ * record. Otherwise a fingerprint mismatch does not say which record has failed, and the starter
+ * looks for that record. It can find the record only if you pass each record, key or value unparsed
+ * to an idempotent method, and the earlier calls have committed. Otherwise it logs an error with
+ * the batch's offsets.
  */
 public final class KafkaRedelivery {
   private static final Log LOG = LogFactory.getLog(KafkaRedelivery.class);
