@@ -30,7 +30,9 @@ const blockWith = (words: string) =>
   blocks.find((block) => block.includes(words)) ?? assert.fail(words);
 const connect = `import { Client } from "tenure";
 const client = new Client("${cluster.endpoints.join()}");`;
-const recipes = [connect, blockWith("const addPoints ="), blockWith("function consume")].join("\n");
+writeFileSync(`${FOLDER}/batches.ts`, readFileSync("examples/batches.ts"));
+const batches = 'import { consumeBatches } from "./batches.js";';
+const recipes = [connect, blockWith("const addPoints ="), batches].join("\n");
 const main = `
 const pay = (order: string) =>
   client.once("payments", order, () => provider.charge(order, { idempotencyKey: order }));
@@ -39,7 +41,7 @@ const sendMail = (order: string) =>
     lease.mayHaveRun && (await mailbox.sent()).includes(order) ? "found" : mailbox.send(order),
   );
 const without = (order: string) => client.once("without", order, () => mailbox.send(order));
-const consumer = async () => ({ value: await consumeBatches() });
+const consumer = async () => ({ value: await consumeBatches(client, topic, mailbox) });
 const runs = { pay, addPoints, sendMail, without, consumer };
 const [run = "", order = ""] = process.argv.slice(2);
 console.log((await runs[run as keyof typeof runs](order)).value);
@@ -72,7 +74,7 @@ function node(program: string, args: string[], env: Record<string, string>) {
 }
 
 test("the README's examples run", () => {
-  assert.equal(blocks.length, 12);
+  assert.equal(blocks.length, 11);
   const { status, stderr, stdout } = node("examples", [], { FILE: `${FOLDER}/examples.json` });
   assert.equal(status, 0, stderr);
   const promised = [...blocks.join().matchAll(/^ *console\.log\(.*\); \/\/ (.*)$/gm)];

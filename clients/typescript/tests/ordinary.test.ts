@@ -4,8 +4,9 @@ import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 
 import express from "express";
-import knex, { type Knex } from "knex";
+import knex from "knex";
 
+import { knexAdapter } from "../examples/knex-adapter.js";
 import { idempotency, transactionOf } from "../src/express.js";
 import * as forFetch from "../src/fetch.js";
 import { AlreadyInProgress, ReceiptError, newAttempt } from "../src/index.js";
@@ -182,12 +183,7 @@ test("a deadlock that ends the request's transaction is not reported as a duplic
 test("after the body, a guard stops queries and nothing else", async (t) => {
   const db = knex({ client: "pg", connection: {} });
   t.after(() => db.destroy());
-  const onKnex: ReceiptAdapter<Knex.Transaction> = {
-    dialect: "postgresql",
-    transaction: (fn) => db.transaction(fn),
-    query: async (tx, _, values, parts) =>
-      (await tx.raw<{ rows: unknown }>(parts.join("?"), values)).rows,
-  };
+  const onKnex = knexAdapter(db);
   await checkAdapter(onKnex);
   const keep = async <Tx>(adapter: ReceiptAdapter<Tx>) => {
     const kept: { tx: Tx }[] = [];

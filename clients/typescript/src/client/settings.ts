@@ -127,6 +127,10 @@ export interface ClientOptions {
    * connections on Node.js. It uses the global `fetch` on other runtimes, and for an `https://`
    * endpoint without `ca`. A `fetch` hides its connections, so the client cannot skip a silent
    * address of a DNS name.
+   *
+   * With a `fetch`, the client also cannot close idle connections, or reset the connection of an
+   * acquire that it gives up. That reset keeps the operating system from delivering the request
+   * later. It is not possible with TLS either.
    */
   readonly fetch?: Fetch;
 }
