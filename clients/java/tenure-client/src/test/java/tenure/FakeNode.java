@@ -1,6 +1,7 @@
 package tenure;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
@@ -35,6 +36,9 @@ final class FakeNode implements AutoCloseable {
 
   /** Completes are answered when this is done. */
   volatile CompletableFuture<Void> completesGoOn = CompletableFuture.completedFuture(null);
+
+  /** How long the first response on a connection takes, which is the cluster's status. */
+  volatile long statusDelayMs;
 
   final Semaphore acquiresArrived = new Semaphore(0);
   final Semaphore withdrawalsArrived = new Semaphore(0);
@@ -90,6 +94,8 @@ final class FakeNode implements AutoCloseable {
         completesGoOn.join();
       } else if (path.equals("/v1/withdraw")) {
         withdrawalsArrived.release();
+      } else if (path.equals("/v1/cluster") && statusDelayMs > 0) {
+        new CompletableFuture<>().completeOnTimeout(path, statusDelayMs, MILLISECONDS).join();
       }
       Queue<Map.Entry<Integer, String>> script = answers.get(path);
       Map.Entry<Integer, String> answer = script.size() > 1 ? script.remove() : script.element();

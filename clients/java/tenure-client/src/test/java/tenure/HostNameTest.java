@@ -34,7 +34,7 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 import tenure.internal.Secrets;
 
-/** A name with two addresses in src/test/resources/hosts. The node is at the second. */
+/** Names with several addresses in src/test/resources/hosts. The node is at 127.0.0.3. */
 @Timeout(120)
 class HostNameTest {
   private static final String HOST = "cluster.test";
@@ -146,6 +146,15 @@ class HostNameTest {
     start(HttpServer.create(second, 0));
     first.close();
     try (Tenure tenure = builder(HOST).region("eu").build()) {
+      assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
+    }
+  }
+
+  @Test
+  void theFirstAddressIsTriedAgainAfterAllOthersHaveRefused() throws IOException {
+    try (Tenure tenure = builder("three.test").build()) {
+      assertThrows(UnavailableException.class, () -> tenure.acquire(NAME, BRIEF));
+      start(HttpServer.create(second, 0));
       assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
     }
   }

@@ -7,6 +7,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import tenure.internal.Exchange.Answered;
@@ -25,6 +26,12 @@ final class Dialer {
   /** After a waiter's node has failed, only a response of this age shows that a node is alive. */
   private static final long FRESH = Time.SECOND;
 
+  /** An exclusive dial replaces a connection that may work, so it gets several dial timeouts. */
+  private static final int EXCLUSIVE_PATIENCE = 4;
+
+  /** The maximum of an address's probes in flight. Each takes a thread and a connection. */
+  private static final int MAX_PROBES = 4;
+
   private static final Failed SLOW_DIAL = new Failed(false, Http.SILENT, false);
   private static final String OTHER_CLUSTER =
       "the node belongs to another cluster than this client: if that is intended, as after a"
@@ -39,6 +46,7 @@ final class Dialer {
   final OverdueWatch overdue;
   private final Map<Address, Long> knownUntil = new ConcurrentHashMap<>();
   private final Map<String, CompletableFuture<Exchange>> questions = new ConcurrentHashMap<>();
+  private final Map<Address, Semaphore> probes = new ConcurrentHashMap<>();
 
   /** The addresses whose last status was of this cluster. Others say nothing about its leader. */
   private final Set<Address> members = ConcurrentHashMap.newKeySet();
@@ -97,8 +105,10 @@ final class Dialer {
         return new Reached(port, meet.apply(port));
       }
     }
-    if (obstacle instanceof Failed) {
+    if (obstacle instanceof Failed && address.ip() == null) {
       findFallbacks(address);
+    } else if (obstacle instanceof Failed) {
+      // It finds no others, or two failing fallbacks would bring each other back for good.
       route.discardFallback(address);
     }
     return new Reached(address, obstacle);
@@ -166,11 +176,19 @@ final class Dialer {
 
   /** Asks an address for the leader, on behalf of an overdue request. */
   void probe(Address address) {
-    if (members.contains(address)) {
-      http.get(address, "/livez");
-    } else {
-      // It is not shared, because behind a balancer it may reach another node than the last one.
-      reach(address, unknown -> greet(unknown, null));
+    Semaphore room = probes.computeIfAbsent(address, absent -> new Semaphore(MAX_PROBES));
+    if (!room.tryAcquire()) {
+      return;
+    }
+    try {
+      if (members.contains(address)) {
+        http.get(address, "/livez");
+      } else {
+        // It is not shared, because behind a balancer it may reach another node than the last one.
+        reach(address, unknown -> greet(unknown, null));
+      }
+    } finally {
+      room.release();
     }
   }
 
@@ -195,8 +213,8 @@ final class Dialer {
   private Exchange greet(Address address, HttpClient exclusive) {
     boolean wasWarm = Http.isWarm;
     long began = Time.now();
-    Exchange status =
-        http.get(new Reached(address, null, exclusive), "/v1/cluster", http.promptLimit());
+    long limit = http.promptLimit() * (exclusive == null ? 1 : EXCLUSIVE_PATIENCE);
+    Exchange status = http.get(new Reached(address, null, exclusive), "/v1/cluster", limit);
     Exchange obstacle = check(status);
     if (obstacle == null) {
       route.hasResponded = true;
