@@ -30,8 +30,10 @@ const BYTES_PER_SECOND: u32 = 32 * 1024;
 pub(super) struct Overdue {
     last_response: Duration,
     leader: Option<u64>,
-    /// The previous leader, and when the client learned of the change.
-    change: Option<(u64, Instant)>,
+    /// The previous leader, and when a response first named another.
+    left: Option<(u64, Instant)>,
+    /// When the client learned of the last change that was no return.
+    changed_at: Option<Instant>,
     /// When the request was sent whose response named the leader last.
     named_by_send_at: Option<Instant>,
     asked_at: Option<Instant>,
@@ -151,13 +153,14 @@ impl Overdue {
             return false;
         }
         self.named_by_send_at = Some(sent_at);
-        if self.change.is_some_and(|(previous, at)| previous == leader && now < at + RETURN) {
-            return false;
-        }
         let Some(previous) = self.leader.replace(leader).filter(|known| *known != leader) else {
             return false;
         };
-        self.change = Some((previous, now));
+        let left = self.left.replace((previous, now));
+        if left.is_some_and(|(node, at)| node == leader && now < at + RETURN) {
+            return false;
+        }
+        self.changed_at = Some(now);
         self.suspect(previous, now).is_replaced = true;
         true
     }
@@ -191,7 +194,7 @@ impl Overdue {
         }
         let (is_silent, probe) =
             self.unheard(link).map_or((false, None), |it| (it.is_silent, it.probe));
-        let has_changed = self.change.is_some_and(|(_, at)| at > request.sent_at);
+        let has_changed = self.changed_at > Some(request.sent_at);
         if is_silent || (has_changed && !is_parked) {
             return Step::Leave;
         }

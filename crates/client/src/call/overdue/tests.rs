@@ -136,7 +136,8 @@ fn a_missing_leader_is_no_change() {
 fn a_return_to_the_previous_leader_counts_only_after_five_seconds() {
     let mut play = Play { responds_to_probes: true, ..Play::at(B) };
     assert!(play.respond(B, Some(B)));
-    assert!(play.call(7000).is_some_and(|age| age >= 5000));
+    assert_eq!(play.call(7000), None);
+    assert!(play.respond(B, Some(B)));
 }
 
 #[test]

@@ -42,10 +42,7 @@ final class Overdue {
   private long delay = MIN_DELAY;
   private String leader = "";
   private String previousLeader = "";
-
-  /** The latest name in a header. It differs from {@link #leader} while a return is ignored. */
-  private String named = "";
-
+  private long leaderLeftAt = NEVER;
   private long namedBySendAt = NEVER;
   private long changedAt = NEVER;
   private long latestAnsweredSendAt = NEVER;
@@ -147,15 +144,15 @@ final class Overdue {
   }
 
   private String name(String header, long sentAt, long now) {
-    named = header;
     namedBySendAt = sentAt;
-    if (header.equalsIgnoreCase(leader)
-        || (header.equalsIgnoreCase(previousLeader) && now - changedAt < RETURN)) {
+    if (header.equalsIgnoreCase(leader)) {
       return null;
     }
+    boolean isReturn = header.equalsIgnoreCase(previousLeader) && now - leaderLeftAt < RETURN;
     previousLeader = leader;
     leader = header;
-    if (previousLeader.isEmpty()) {
+    leaderLeftAt = now;
+    if (isReturn || previousLeader.isEmpty()) {
       return null;
     }
     changedAt = now;
@@ -166,7 +163,7 @@ final class Overdue {
   private void judge(Address address, Peer peer, long answeredSendAt) {
     if (peer.isSuspect()
         && answeredSendAt >= peer.probedAt + Math.max(SILENCE, 2 * peer.setup)
-        && !address.hasName(named)) {
+        && !address.hasName(leader)) {
       peer.isSilent = true;
       suspects--;
     }
@@ -203,7 +200,7 @@ final class Overdue {
     if (isExcused(dial, now)) {
       return Step.WAIT;
     }
-    if (latestAnsweredSendAt <= dial.sentAt || dial.address.hasName(named)) {
+    if (latestAnsweredSendAt <= dial.sentAt || dial.address.hasName(leader)) {
       return mayAsk(dial, now) ? Step.ASK : Step.WAIT;
     }
     if (!dial.wasOvertaken && !isInDoubt(dial.address, now)) {

@@ -125,9 +125,8 @@ class OverdueTest {
   void aReturnToThePreviousLeaderCountsOnlyAfterFiveSeconds() {
     respond(B, "b:1");
     respondsToProbes = true;
-    Pending request = send(B);
-    assertThat(play(request, 4900)).isNegative();
-    assertThat(play(request, 7000)).isGreaterThan(5000);
+    assertThat(play(send(B), 7000)).isNegative();
+    assertThat(respond(B, "b:1")).isEqualTo("a:1");
   }
 
   @Test
