@@ -25,6 +25,9 @@ const PROBE_PAUSE_MIN: Duration = Duration::from_secs(1);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How often a round dials a single endpoint again while its earlier dials are slow.
 const REDIALS: usize = 3;
+/// The dials of each redial. Of two consecutive connections, a round-robin balancer gives at most one
+/// to a silent node. Single ones can all meet it, if other clients take the turns in between.
+const DIALS_PER_REDIAL: usize = 2;
 /// Most connections that a route opens because the others are full. Further calls queue.
 pub(crate) const CONNECTIONS: usize = 8;
 
@@ -160,7 +163,7 @@ impl Route {
         let mut candidates = self.candidates().into_iter();
         // A balancer or a DNS name may lead to another node each time.
         let mut redials = match self.endpoints() {
-            [only] => vec![(only.clone(), Some(0)); REDIALS],
+            [only] => vec![vec![(only.clone(), Some(0)); DIALS_PER_REDIAL]; REDIALS],
             _ => Vec::new(),
         };
         // The node of a region that is cut off would win every race. And a single endpoint whose
@@ -171,8 +174,11 @@ impl Route {
         let (mut dials, mut is_slow) = (FuturesUnordered::new(), false);
         let mut last: Option<Arc<DialError>> = None;
         loop {
-            let next = candidates.next().or_else(|| redials.pop_if(|_| is_slow));
-            if let Some((address, endpoint)) = next {
+            let next = match candidates.next() {
+                Some(candidate) => vec![candidate],
+                None => redials.pop_if(|_| is_slow).unwrap_or_default(),
+            };
+            for (address, endpoint) in next {
                 self.trying(endpoint);
                 dials.push(async move { (self.connector.dial(&address).await, address, endpoint) });
             }

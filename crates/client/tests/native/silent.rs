@@ -218,6 +218,22 @@ async fn a_new_client_passes_a_silent_first_endpoint_or_first_address_of_a_name(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_client_passes_a_silent_node_whose_turn_it_always_is() {
+    let (cluster, client) = Cluster::start(&["all"]);
+    cluster.state.lock().frozen = 1;
+    let other_clients = async {
+        loop {
+            cluster.turn.store(0, Ordering::Relaxed);
+            sleep(ms(10)).await;
+        }
+    };
+    tokio::select! {
+        took = release(&client) => assert!(took < ms(500), "{took:?}"),
+        () = other_clients => {}
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_client_with_a_region_races_no_dials() {
     let (cluster, _) = Cluster::start(&NODES);
     cluster.state.lock().frozen = 1;
