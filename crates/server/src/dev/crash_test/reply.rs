@@ -124,12 +124,14 @@ impl fmt::Display for Reply {
 impl fmt::Display for Answer {
     /// The status and the beginning of the body, on one line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const SHOWN: usize = 160;
         if let Some(location) = self.redirect() {
-            return write!(f, "{} to {location:.160}", self.status);
+            return write!(f, "{} to {location:.SHOWN$}", self.status);
         }
         let body = String::from_utf8_lossy(self.body.as_deref().unwrap_or_default());
-        let words: Vec<&str> = body.split_whitespace().take(60).collect();
-        f.write_str(format!("{} {:.160}", self.status, words.join(" ")).trim_end())
+        let line = Vec::from_iter(body.split_whitespace().take(SHOWN)).join(" ");
+        let cut = if line.chars().count() > SHOWN { "..." } else { "" };
+        f.write_str(format!("{} {line:.SHOWN$}{cut}", self.status).trim_end())
     }
 }
 
@@ -174,6 +176,12 @@ mod tests {
             to("/orders/1").resembles(&to("/orders/2"))
                 && !to("/orders/1").resembles(&to("/login"))
         );
+    }
+
+    #[test]
+    fn a_body_that_is_cut_in_a_report_has_a_mark() {
+        let shown = |length| Answer { body: Some("é".repeat(length).into()), ..Answer::default() };
+        assert!(shown(160).to_string().ends_with('é') && shown(161).to_string().ends_with("é..."));
     }
 
     #[test]
