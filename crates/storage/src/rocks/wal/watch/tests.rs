@@ -62,9 +62,17 @@ impl Log {
 
     /// Opens what a kill would leave.
     fn after_kill(&self) -> io::Result<Arc<dyn Database>> {
-        let copy = self.dir.with_extension(rand::random::<u64>().to_string());
-        RocksDisk::new(1000).copy_checkpoint(&self.dir, &copy).unwrap();
-        open(&copy)
+        let disk = RocksDisk::new(1000);
+        let files = || BTreeSet::from_iter(disk.list(&self.dir).unwrap());
+        // A kill is one instant, but RocksDB compacts and deletes files during a copy.
+        loop {
+            let copy = self.dir.with_extension(rand::random::<u64>().to_string());
+            let (before, copied) = (files(), disk.copy_checkpoint(&self.dir, &copy));
+            if files() == before {
+                copied.unwrap();
+                return open(&copy);
+            }
+        }
     }
 }
 
