@@ -46,7 +46,8 @@ def stack() -> Iterator[ExitStack]:
 
 
 def behind_nginx(stack: ExitStack) -> OneAddress:
-    cluster = OneAddress(os.environ["TENURE_BIN"], 3, flags=QUICK)
+    # After a quick election, nginx could still pass requests to the old leader, as to a follower.
+    cluster = OneAddress(os.environ["TENURE_BIN"], 3, flags=["--silent-leader-timeout-ms=0"])
     stack.callback(cluster.stop)
     return cluster
 
