@@ -37,7 +37,8 @@ DIAL_TIMED_OUT = "unreachable: the connection attempt timed out"
 ANOTHER_CLUSTER = (
     "the node belongs to another cluster than this client. A new `tenure dev` without --data-dir "
     "is a new cluster: restart this program, or make a new client. In a test, call "
-    "tenure_cluster.attach(client)"
+    "tenure_cluster.attach(client). In production, first check the endpoints, and that the "
+    "cluster has not lost its disks"
 )
 
 Read = TypeVar("Read", covariant=True)
