@@ -136,6 +136,11 @@ fn a_lost_leader_is_replaced_in_time_and_a_live_one_stays() {
 }
 
 #[test]
+fn the_default_silence_timeout_spares_a_leader_whose_refusals_are_ignored() {
+    are_right(&["--failover", "--from", "188", "--seeds", "1"]);
+}
+
+#[test]
 fn one_follower_deposes_no_live_leader() {
     are_right(&["--failover", "--scenario", "firewall-lan", "--from", "0", "--seeds", "3"]);
 }

@@ -171,14 +171,16 @@ impl Watch {
     /// Dials the leader until it responds. Otherwise returns the reason to suspect it.
     async fn examine(&self, leader: u64, last: Option<LastMessage>) -> Option<Evidence> {
         let address = self.dialler.identity.addresses.rpc(leader)?;
+        let mut ignored_refusal = false;
         let is_refused = async {
             let mut pause = REDIAL;
             while self.last_message() == last {
                 match self.dialler.dial(leader, &address).await.map_err(|error| error.kind()) {
                     Ok(_) => break,
                     Err(io::ErrorKind::ConnectionRefused) if self.suspects_refusal => return true,
-                    Err(_) => sleep(pause).await,
+                    Err(kind) => ignored_refusal |= kind == io::ErrorKind::ConnectionRefused,
                 }
+                sleep(pause).await;
                 pause = (pause * 2).min(self.heartbeat);
             }
             false
@@ -187,6 +189,8 @@ impl Watch {
         let left = self.limit().saturating_sub(self.silence().min(self.patience()));
         let evidence = match timeout(left, is_refused).await {
             Ok(is_refused) => is_refused.then_some(Evidence::Refusal),
+            // Whoever ignores refusals wants no election for a sidecar's restart, nor by a default.
+            Err(_) if ignored_refusal && self.is_damped => None,
             Err(_) => self.silence_limit().map(|_| Evidence::Silence),
         };
         evidence.filter(|_| self.last_message() == last)
