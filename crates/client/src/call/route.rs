@@ -24,7 +24,7 @@ use tenure_transport::{Connection, DialError, Dialler};
 const PROBE_PAUSE_MIN: Duration = Duration::from_secs(1);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How often a round dials a single endpoint again while its earlier dials are slow.
-const REDIALS: usize = 3;
+const REDIALS: usize = 2;
 /// The dials of each redial. Of two consecutive connections, a round-robin balancer gives at most one
 /// to a silent node. Single ones can all meet it, if other clients take the turns in between.
 const DIALS_PER_REDIAL: usize = 2;
