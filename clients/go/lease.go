@@ -118,7 +118,7 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 		if _, isReplay := err.(*AlreadyCompleteError); isReplay {
 			c.observe(Event{Kind: EventReplayed, Scope: scope})
 		}
-		return nil, c.reportHolder(records, err, o)
+		return nil, c.reportRefusal(records, err, o)
 	}
 	if len(grant.TookOver) > 0 {
 		c.observe(Event{Kind: EventTookOver, Scope: scope})

@@ -42,21 +42,22 @@ func (c *Client) abandonAttempt(records wire.Command, err error, o *options) err
 	return &UnknownError{Err: unknown.Err}
 }
 
-// reportHolder returns the error of an acquire for a lease. If a resend has found another holder, the
-// caller needs to know only that, and the earlier send is withdrawn.
-func (c *Client) reportHolder(records wire.Command, err error, o *options) error {
+// reportRefusal returns the error of an acquire for a lease. If a resend has found another holder or
+// fingerprint, the caller needs to know only that, and the earlier send is withdrawn.
+func (c *Client) reportRefusal(records wire.Command, err error, o *options) error {
 	unknown, ok := err.(*UnknownError)
 	if !ok || o.attempt != nil || o.isLock {
 		return err
 	}
-	busy, ok := unknown.Err.(*InProgressError)
-	if !ok {
+	switch unknown.Err.(type) {
+	case *InProgressError, *FingerprintMismatchError:
+	default:
 		return err
 	}
 	if !o.isUnresumable { // otherwise abandonAttempt has done so
 		c.withdrawInBackground(records, unknown.Attempt, o)
 	}
-	return busy
+	return unknown.Err
 }
 
 // withdrawal returns the function that withdraws an attempt.

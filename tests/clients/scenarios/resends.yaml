@@ -71,3 +71,18 @@
     - operator: {do: release}
     - deliver_copies
     - record: absent
+
+- name: a resend that finds another fingerprint reports that
+  wrappers: [once, lease, run]
+  play: link
+  sampled: true
+  steps:
+    - listen
+    - call: {call: a, fingerprint: aaaaaaaaaaaaaaaa, action: {}}
+    - intercept: [acquire]
+    - start: {fingerprint: bbbbbbbbbbbbbbbb}
+    - delay_first_acquire
+    - ended: {outcome: mismatch}
+    - answered: withdrawal
+    - deliver_copies
+    - record: complete

@@ -8,7 +8,12 @@ import { type KnownTo, Withdrawal } from "../call/withdrawal.js";
 import type { Acquired, AcquireOutcome, InProgress, Replay } from "../value/answers.js";
 import { type Acquire, type Extend, bodyOf } from "../value/commands.js";
 import { HEARTBEATS, REQUEST_WAIT_MAX_MS } from "../value/defaults.js";
-import { AlreadyInProgress, OutcomeUnknown, Unavailable } from "../value/errors.js";
+import {
+  AlreadyInProgress,
+  FingerprintMismatch,
+  OutcomeUnknown,
+  Unavailable,
+} from "../value/errors.js";
 import type { Body } from "../value/reading.js";
 
 /** How much later than the deadline of its call an acquire may still take the record. */
@@ -66,20 +71,23 @@ export function hold(
     })
     .catch((error: unknown) => {
       const isOwn = command.knownTo !== "caller" && limits.signal?.aborted !== true;
-      const holder = isOwn ? busyBehind(error) : undefined;
-      if (holder === undefined) {
+      const refusal = isOwn ? refusalBehind(error) : undefined;
+      if (refusal === undefined) {
         throw withdrawal.giveUp(error, limits.signal);
       }
       withdrawal.retire();
-      throw holder;
+      throw refusal;
     });
 }
 
-/** The other holder that a resent acquire has found, although its first send is still unknown. */
-function busyBehind(error: unknown): AlreadyInProgress | undefined {
-  const seen =
-    error instanceof OutcomeUnknown ? (error.seen as AcquireOutcome | undefined) : undefined;
-  return seen?.outcome === "in_progress" ? busy(seen) : undefined;
+/** The other holder or fingerprint that a resend has found, although the first send is unknown. */
+function refusalBehind(error: unknown): AlreadyInProgress | FingerprintMismatch | undefined {
+  const seen = error instanceof OutcomeUnknown ? error.seen : undefined;
+  if (seen instanceof FingerprintMismatch) {
+    return seen;
+  }
+  const answer = seen as AcquireOutcome | undefined;
+  return answer?.outcome === "in_progress" ? busy(answer) : undefined;
 }
 
 function busy(answer: InProgress): AlreadyInProgress {

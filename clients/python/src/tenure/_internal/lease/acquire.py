@@ -16,7 +16,7 @@ from tenure._internal.value.defaults import HEARTBEATS
 from tenure.answers import InProgress, Replay
 from tenure.codec import Codec
 from tenure.commands import Acquire, Extend, key_text
-from tenure.errors import AlreadyInProgress, OutcomeUnknown, Unavailable
+from tenure.errors import AlreadyInProgress, FingerprintMismatch, OutcomeUnknown, Unavailable
 
 
 def in_progress(answer: InProgress) -> AlreadyInProgress:
@@ -26,15 +26,16 @@ def in_progress(answer: InProgress) -> AlreadyInProgress:
 
 
 def as_attempt(attempt: Attempt, call: Call[T], *, hides_attempt: bool = False) -> Call[T]:
-    """Runs the acquire of an attempt that the client has chosen. If a resend finds another holder,
-    the call reports that, and the withdrawal deals with the earlier send."""
+    """Runs the acquire of an attempt that the client has chosen. If a resend finds another holder
+    or fingerprint, the call reports that, and the withdrawal deals with the earlier send."""
     try:
         return (yield from attempt.run(call, hides_attempt=hides_attempt))
     except OutcomeUnknown as unknown:
-        if not isinstance(unknown.seen, InProgress):
+        seen = unknown.seen
+        if not isinstance(seen, (InProgress, FingerprintMismatch)):
             raise
         attempt.withdraw()
-        raise in_progress(unknown.seen) from None
+        raise (in_progress(seen) if isinstance(seen, InProgress) else seen) from None
 
 
 def acquire_lease(

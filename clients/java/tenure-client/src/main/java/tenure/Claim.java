@@ -34,7 +34,11 @@ final class Claim {
               return attempt.start(
                   trace,
                   (same, limits) ->
-                      cluster.commands.acquire(same, limits, true).thenCompose(this::answered));
+                      cluster
+                          .commands
+                          .acquire(same, limits, true)
+                          .exceptionally(this::failed)
+                          .thenCompose(this::answered));
             });
   }
 
@@ -59,6 +63,18 @@ final class Claim {
     throw leased instanceof Replay replay
         ? new AlreadyCompleteException(replay)
         : new InProgressException((InProgress) leased);
+  }
+
+  /** If a resend finds another fingerprint, the caller needs to know only that. */
+  private <T> T failed(Throwable failure) {
+    Throwable error = Futures.unwrap(failure);
+    if (options.attempt == null
+        && error instanceof OutcomeUnknownException
+        && error.getCause() instanceof FingerprintMismatchException mismatch) {
+      attempt.holdsNothing();
+      throw mismatch;
+    }
+    throw new CompletionException(error);
   }
 
   private CompletableFuture<Leased> answered(Commands.Timed<Commands.Claimed> timed) {
