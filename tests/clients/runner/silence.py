@@ -132,6 +132,11 @@ class SilencePlay(Play):
         for address in self.nodes.bound[self.first]:
             self.nodes.relays[address].delay = round_trip_ms / 2000
 
+    def do_http_distance(self, round_trip_ms: int) -> None:
+        """The HTTP ports of all nodes are this far from the clients."""
+        for http, _ in self.nodes.bound.values():
+            self.nodes.relays[http].delay = round_trip_ms / 2000
+
     def do_transfer(self, _: Fields) -> None:
         """Another node becomes the leader."""
         before = self.nodes.leader()

@@ -90,6 +90,19 @@
     - busy_client
     - busy_calls: 2
 
+- name: responses that are slower than the dial timeout fail no call, also after a transfer
+  wrappers: one
+  play: silence
+  sampled: true
+  cluster: nodes behind relays
+  steps:
+    - reach: {through: list, first: leader}
+    - busy_client
+    - http_distance: 1200
+    - busy_calls: 1
+    - transfer
+    - busy_calls: 2
+
 - name: a slow cluster fails no call, and gets no second write
   wrappers: one
   play: silence

@@ -213,16 +213,16 @@ func (c *Cluster) read(node Address, response *http.Response) (result, error) {
 
 // probe asks a node whether it is alive.
 func (c *Cluster) probe(ctx context.Context, node Address, limit time.Duration) result {
-	return c.probePeer(ctx, peer{Address: node}, limit)
+	return c.probePeer(ctx, c.transport, peer{Address: node}, limit)
 }
 
-func (c *Cluster) probePeer(ctx context.Context, to peer, limit time.Duration) result {
+func (c *Cluster) probePeer(ctx context.Context, transport *http.Transport, to peer, limit time.Duration) result {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var used *conn
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { used = got.Conn.(*conn) }})
 	sentAt := c.monitor.now()
-	r := c.exchange(c.transportTo(to), to.Address, c.newRequest(ctx, to.Address, "/livez", nil))
+	r := c.exchange(transport, to.Address, c.newRequest(ctx, to.Address, "/livez", nil))
 	if r.err == nil && used != nil {
 		c.monitor.responded(used.peer, r.leader, sentAt, false)
 	}

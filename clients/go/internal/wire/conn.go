@@ -64,16 +64,14 @@ func newTransport(limit int, dial func(context.Context, Address) (*conn, error))
 	}
 }
 
-// pinned has the transports for probes of one address of a name.
+// pinned has a transport for the questions to each peer. On the calls' transport, a question that waits
+// for a connection could take the only one that works, and close it at its timeout.
 type pinned struct {
 	mu         sync.Mutex
 	transports map[peer]*http.Transport
 }
 
 func (c *Cluster) transportTo(to peer) *http.Transport {
-	if to.ip == "" {
-		return c.transport
-	}
 	c.pinned.mu.Lock()
 	defer c.pinned.mu.Unlock()
 	if c.pinned.transports[to] == nil {

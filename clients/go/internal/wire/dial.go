@@ -82,8 +82,8 @@ func (c *Cluster) open(ctx context.Context, to peer) (*conn, error) {
 
 // connect opens a connection, whose deadline is the end of the time for a dial.
 func (c *Cluster) connect(ctx context.Context, to peer) (net.Conn, error) {
-	deadline := time.Now().Add(c.DialTimeout)
-	ctx, cancel := context.WithDeadline(ctx, deadline)
+	began := time.Now()
+	ctx, cancel := context.WithDeadline(ctx, began.Add(c.DialTimeout))
 	defer cancel()
 	dial := c.Dial
 	if dial == nil {
@@ -93,7 +93,7 @@ func (c *Cluster) connect(ctx context.Context, to peer) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn.SetDeadline(deadline)
+	conn.SetDeadline(began.Add(c.DialTimeout * c.monitor.dialTimeouts()))
 	if !to.TLS {
 		return conn, nil
 	}

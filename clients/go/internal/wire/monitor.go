@@ -97,6 +97,13 @@ func (m *monitor) plan(node Address, ips []string) ([]string, time.Duration) {
 	return m.rules.ordered(node, ips), m.rules.dialLimit(node)
 }
 
+// dialTimeouts returns how many dial timeouts the first response on a new connection may take.
+func (m *monitor) dialTimeouts() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.rules.dialTimeouts(m.clock.read(clock.Now()))
+}
+
 func (m *monitor) demote(p peer) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -157,7 +164,7 @@ func (m *monitor) look() {
 }
 
 func (m *monitor) ask(p peer) {
-	m.cluster.probePeer(context.Background(), p, 2*m.cluster.DialTimeout)
+	m.cluster.probePeer(context.Background(), m.cluster.transportTo(p), p, 2*m.cluster.DialTimeout)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.rules.asked(p)

@@ -168,6 +168,15 @@ func (o *overdue) leads(p peer) bool {
 // dialLimit returns the time after which a dial is slow.
 func (o *overdue) dialLimit(node Address) time.Duration { return max(overdueMin, 2*o.setups[node]) }
 
+// dialTimeouts is more than 1 after a leader change, because that closes connections that worked, and
+// their nodes may be slow. A client with a region never leaves a slow dial, so it keeps the timeout.
+func (o *overdue) dialTimeouts(now time.Duration) time.Duration {
+	if o.changes > 0 && now-o.changedAt < time.Minute && !o.hasRegion {
+		return 4
+	}
+	return 1
+}
+
 // demote makes later dials try this address of a name last, until it responds.
 func (o *overdue) demote(p peer, now time.Duration) *suspect {
 	s := o.suspects[p]

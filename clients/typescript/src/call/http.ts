@@ -100,13 +100,14 @@ export class Http {
     return this.#shared(`meet ${address}`, () => {
       const watch = new Watch(this.#monitor, address, "probe");
       this.#hellos.set(address, watch);
-      return this.#greet(watch);
+      return this.#greet(watch, this.#monitor.rules.dialTimeouts(this.#monitor.now()));
     });
   }
 
-  async #greet(watch: Watch, ip = ""): Promise<Answered | Failed | undefined> {
+  async #greet(watch: Watch, timeouts: number, ip = ""): Promise<Answered | Failed | undefined> {
     const { address } = watch;
-    const answer = await this.#getOnce(watch, "/v1/cluster", this.#settings.dialTimeoutMs, ip);
+    const limitMs = timeouts * this.#settings.dialTimeoutMs;
+    const answer = await this.#getOnce(watch, "/v1/cluster", limitMs, ip);
     if (answer.kind === "failed") {
       return { ...answer, sent: false };
     }
@@ -122,10 +123,15 @@ export class Http {
   /** A question while a response is overdue. Another cluster's leader must not count as a change. */
   async #ask({ address, ip }: Peer): Promise<void> {
     if (this.knows(address)) {
-      await this.#get(address, "/livez", 2 * this.#settings.dialTimeoutMs, ip);
+      const watch = new Watch(this.#monitor, address, "probe");
+      watch.isQuestion = true;
+      const answer = await this.#getOnce(watch, "/livez", 2 * this.#settings.dialTimeoutMs, ip);
+      if (answer.kind === "answered") {
+        this.#monitor.responded(watch, answer.leader);
+      }
       return;
     }
-    const obstacle = await this.#greet(new Watch(this.#monitor, address, "probe"), ip);
+    const obstacle = await this.#greet(new Watch(this.#monitor, address, "probe"), 1, ip);
     if (obstacle?.kind === "failed" && obstacle.isNoHttp && this.#route.mayBeRpc(address)) {
       await this.#introduce(address);
     }
@@ -206,7 +212,7 @@ export class Http {
         probing?.cancel();
         this.#end(watch);
         // The failure of one address says nothing about the others of its name.
-        if (!request.ip) {
+        if (!request.ip && !watch.isQuestion) {
           this.#knownUntil.delete(address);
         }
         const speaksNoHttp = cancelled === undefined && isNoHttp(error);
@@ -232,14 +238,9 @@ export class Http {
     }
   }
 
-  async #get(
-    address: Address,
-    path: string,
-    budgetMs: number,
-    ip = "",
-  ): Promise<Answered | Failed> {
+  async #get(address: Address, path: string, budgetMs: number): Promise<Answered | Failed> {
     const [watch, isOurs] = [new Watch(this.#monitor, address, "probe"), this.knows(address)];
-    const answer = await this.#getOnce(watch, path, budgetMs, ip);
+    const answer = await this.#getOnce(watch, path, budgetMs, "");
     if (isOurs && answer.kind === "answered") {
       this.#monitor.responded(watch, answer.leader);
     }

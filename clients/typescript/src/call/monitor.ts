@@ -36,6 +36,8 @@ export class Watch implements Observer, Progress {
   setupMs = 0;
   /** Its place among the monitor's requests, or -1. */
   place = -1;
+  /** Whether it asks for the leader. Its failure is not held against the node, which may be slow. */
+  isQuestion = false;
   cancel: ((why: Error) => void) | undefined;
 
   constructor(

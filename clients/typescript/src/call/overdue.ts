@@ -141,6 +141,14 @@ export class Overdue {
     return now - this.#incidentAt < DISTRUST_MS && !this.#leads({ address, ip: "" });
   }
 
+  /**
+   * How many dial timeouts a node has to show its cluster. An incident closes connections that worked,
+   * and their nodes may be slow. A client with a region never leaves a slow dial, so it gives one.
+   */
+  dialTimeouts(now: number): number {
+    return now - this.#incidentAt < DISTRUST_MS && !this.hasRegion ? 4 : 1;
+  }
+
   /** Makes later dials try this address of a name last, until it responds. */
   demote(peer: Peer, now: number): void {
     this.#suspect(peer, now);

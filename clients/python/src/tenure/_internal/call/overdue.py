@@ -60,6 +60,7 @@ class Peer:
 
     target: Target | None = None
     dialled_at = math.inf
+    """When its dial began, and afterwards when it last responded."""
     slow_after: float | None = None
     """The seconds after which its dial is slow, by what was known when the dial began."""
 
@@ -118,6 +119,8 @@ class Overdue:
             expected = 1.5 * (clock.monotonic() - began)
             self.after = OVERDUE_MIN if expected < OVERDUE_MIN else min(expected, OVERDUE_MAX)
         self._heard(peer.target, began, response)
+        # It works, and a new connection to a slow node could miss the dial timeout.
+        peer.dialled_at = clock.monotonic()
 
     def _heard(self, target: Target, began: float, response: Response) -> None:
         target.overdue_at = target.probed_at = -math.inf

@@ -26,8 +26,8 @@ final class Dialer {
   /** After a waiter's node has failed, only a response of this age shows that a node is alive. */
   private static final long FRESH = Time.SECOND;
 
-  /** An exclusive dial replaces a connection that may work, so it gets several dial timeouts. */
-  private static final int EXCLUSIVE_PATIENCE = 4;
+  /** A dial to an address in doubt replaces a connection that may have worked, but slowly. */
+  private static final int DOUBTED_DIAL_TIMEOUTS = 4;
 
   /** The maximum of an address's probes in flight. Each takes a thread and a connection. */
   private static final int MAX_PROBES = 4;
@@ -182,7 +182,7 @@ final class Dialer {
     }
     try {
       if (members.contains(address)) {
-        http.get(address, "/livez");
+        http.ask(address);
       } else {
         // It is not shared, because behind a balancer it may reach another node than the last one.
         reach(address, unknown -> greet(unknown, null));
@@ -213,8 +213,11 @@ final class Dialer {
   private Exchange greet(Address address, HttpClient exclusive) {
     boolean wasWarm = Http.isWarm;
     long began = Time.now();
-    long limit = http.promptLimit() * (exclusive == null ? 1 : EXCLUSIVE_PATIENCE);
-    Exchange status = http.get(new Reached(address, null, exclusive), "/v1/cluster", limit);
+    // A client with a region never leaves a slow dial, so it keeps the timeout.
+    boolean isPatient = settings.region() == null && overdue.isInDoubt(address);
+    long limit = http.promptLimit() * (isPatient ? DOUBTED_DIAL_TIMEOUTS : 1);
+    var request = new Http.Request("/v1/cluster", null, null);
+    Exchange status = http.get(new Reached(address, null, exclusive), request, limit);
     Exchange obstacle = check(status);
     if (obstacle == null) {
       route.hasResponded = true;

@@ -23,6 +23,9 @@ final class Http {
 
   private static final int DETAIL_BYTES = 200;
 
+  /** Its failure is not held against the node, which may only be slow. */
+  private static final Request QUESTION = new Request("/livez", null, null);
+
   /** Until a JVM has had its first answer, it loads classes, which is not the node's fault. */
   static volatile boolean isWarm;
 
@@ -85,16 +88,25 @@ final class Http {
     return Time.nanos(settings.dialTimeout().multipliedBy(1L << doublings));
   }
 
+  /** Asks for the leader, on behalf of an overdue request. */
+  void ask(Address address) {
+    get(address, QUESTION, 2 * promptLimit());
+  }
+
   Exchange get(Address address, String path, long limit) {
+    return get(address, new Request(path, null, null), limit);
+  }
+
+  private Exchange get(Address address, Request request, long limit) {
     long began = Time.now();
-    Exchange exchange = get(new Reached(address, null), path, limit);
+    Exchange exchange = get(new Reached(address, null), request, limit);
     if (exchange instanceof Answered answer && dialer.isMember(address)) {
       overdue.responded(address, began, answer.leader());
     }
     return exchange;
   }
 
-  Exchange get(Reached to, String path, long limit) {
+  Exchange get(Reached to, Request request, long limit) {
     Failed unprepared = prepare(to.address());
     if (unprepared != null) {
       return unprepared;
@@ -104,10 +116,12 @@ final class Http {
         threads.after(
             limit,
             () -> {
-              route.avoid(to.address());
+              if (request != QUESTION) {
+                route.avoid(to.address());
+              }
               flight.cancel("timed out");
             });
-    Exchange exchange = exchange(to, new Request(path, null, null), flight);
+    Exchange exchange = exchange(to, request, flight);
     timer.cancel();
     return exchange;
   }
@@ -166,7 +180,9 @@ final class Http {
       return answered(response);
     } catch (IOException | InterruptedException | RuntimeException error) {
       String why = flight.land();
-      dialer.failed(to.address());
+      if (request != QUESTION) {
+        dialer.failed(to.address());
+      }
       return why == null ? Failed.of(error) : new Failed(true, why, false);
     }
   }
