@@ -24,8 +24,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn dial_delay(&self) -> Duration {
-        self.rules.lock().dial_delay()
+    pub(super) fn dial_delay(&self, deadline: Instant) -> Duration {
+        self.rules.lock().dial_delay(deadline.saturating_duration_since(Instant::now()))
     }
 
     pub(super) fn connected(&self, connection: &Connection, began: Instant) {

@@ -107,9 +107,10 @@ impl Overdue {
         (self.last_response * 3 / 2).clamp(MIN_DELAY, MAX_DELAY)
     }
 
-    /// After how long the next endpoint is dialled, too.
-    pub(super) fn dial_delay(&self) -> Duration {
-        (self.last_setup * 2).clamp(MIN_DELAY, MAX_DELAY)
+    /// After how long the next endpoint is dialled, too. That dial gets half of the time that is
+    /// `left`, because a process's first TLS handshake can take much longer than later ones.
+    pub(super) fn dial_delay(&self, left: Duration) -> Duration {
+        (self.last_setup * 2).min(left / 2).clamp(MIN_DELAY, MAX_DELAY)
     }
 
     /// Notes how long a response took. A wait says nothing about the cluster's speed.

@@ -125,11 +125,11 @@ impl Route {
             return Ok(connection);
         }
         // Boxed because it is rare and large. Otherwise every call's future would be as large.
-        let dialled = Box::pin(timeout_at(deadline, self.dial_any())).await;
+        let dialled = Box::pin(timeout_at(deadline, self.dial_any(deadline))).await;
         dialled.unwrap_or(Err(Obstacle::NoConnection))
     }
 
-    async fn dial_any(&self) -> Result<Arc<Connection>, Obstacle> {
+    async fn dial_any(&self, deadline: Instant) -> Result<Arc<Connection>, Obstacle> {
         let arrived = Instant::now();
         let mut round = self.round.lock().await;
         if let Some(connection) = self.current().or_else(|| self.instead_of_full()) {
@@ -144,7 +144,7 @@ impl Route {
             self.leave(&ended);
         }
         let began = Instant::now();
-        let last = match self.dial_candidates().await {
+        let last = match self.dial_candidates(deadline).await {
             Ok(connection) => return Ok(connection),
             Err(last) => last,
         };
@@ -159,7 +159,10 @@ impl Route {
 
     /// Dials the candidates in turn. A slow dial goes on beside the next, and the first to succeed
     /// wins. If none does, returns the error that says most.
-    async fn dial_candidates(&self) -> Result<Arc<Connection>, Option<Arc<DialError>>> {
+    async fn dial_candidates(
+        &self,
+        deadline: Instant,
+    ) -> Result<Arc<Connection>, Option<Arc<DialError>>> {
         let mut candidates = self.candidates().into_iter();
         // A balancer or a DNS name may lead to another node each time.
         let mut redials = match self.endpoints() {
@@ -170,7 +173,7 @@ impl Route {
         // connections are full is slow because it is busy.
         let is_busy = !redials.is_empty() && self.has_overflowed();
         let races = self.connector.config.region.is_none() && !is_busy;
-        let delay = self.connector.monitor.dial_delay();
+        let delay = self.connector.monitor.dial_delay(deadline);
         let (mut dials, mut is_slow) = (FuturesUnordered::new(), false);
         let mut last: Option<Arc<DialError>> = None;
         loop {
@@ -261,8 +264,10 @@ impl Route {
             let place = first.wrapping_add(turn) % endpoints.len();
             Some((endpoints.get(place)?.clone(), Some(place)))
         });
-        let named = full.into_iter().chain(leader).chain(beside).map(|address| (address, None));
-        named.chain(turns).collect()
+        let named = Vec::from_iter(full.into_iter().chain(leader).chain(beside));
+        // A second dial to a silent node would only delay the other endpoints.
+        let turns = turns.filter(|(address, _)| endpoints.len() == 1 || !named.contains(address));
+        named.iter().map(|address| (address.clone(), None)).chain(turns).collect()
     }
 
     fn take(&self, connection: Arc<Connection>, endpoint: Option<usize>) -> Arc<Connection> {
@@ -362,5 +367,18 @@ async fn head_start(delay: Duration) {
     const STEPS: u32 = 5;
     for _ in 0..STEPS {
         sleep(delay / STEPS).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_node_is_not_dialled_again_before_the_other_endpoints() {
+        let config = Config::new(["1", "2"].map(String::from).into());
+        let route = Route::new(config, Arc::new(tenure_transport::Memory::default()));
+        route.lock().leader = Some("1".to_owned());
+        assert_eq!(route.candidates(), [("1".to_owned(), None), ("2".to_owned(), Some(1))]);
     }
 }

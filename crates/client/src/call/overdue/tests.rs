@@ -94,7 +94,9 @@ fn the_last_setup_sets_the_delay_of_a_dial() {
     let mut rules = Overdue::default();
     for (setup, delay) in [(1, 250), (300, 600), (900, 1000)] {
         rules.connected(A, ms(setup));
-        assert_eq!(rules.dial_delay(), ms(delay));
+        assert_eq!(rules.dial_delay(ms(10_000)), ms(delay));
+        assert_eq!(rules.dial_delay(ms(600)), ms(delay.min(300)));
+        assert_eq!(rules.dial_delay(ms(100)), ms(250));
     }
 }
 
