@@ -157,10 +157,12 @@ def test_haproxy_through_a_slow_election(stack: ExitStack, cuts: bool) -> None:
         assert any(readyz(bystander) != 200 for _ in polls()), "the survivor stays ready"
         assert not cuts or any(readyz(bystander) is None for _ in polls()), "nothing was cut"
         nodes.thaw(late)
+        nodes.leader()
+        # Not later, because a node closes a connection that is idle for 30 seconds.
+        assert cuts or readyz(bystander) is not None
         calling.result()
         lease.complete(Payload.of_json("first"))
     assert waiting.result().value == "first"
-    assert cuts or readyz(bystander) is not None
 
 
 def connection_to(stack: ExitStack, nodes: Nodes, address: str, node: int) -> HTTPSConnection:
