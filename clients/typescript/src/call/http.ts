@@ -123,12 +123,7 @@ export class Http {
   /** A question while a response is overdue. Another cluster's leader must not count as a change. */
   async #ask({ address, ip }: Peer): Promise<void> {
     if (this.knows(address)) {
-      const watch = new Watch(this.#monitor, address, "probe");
-      watch.isQuestion = true;
-      const answer = await this.#getOnce(watch, "/livez", 2 * this.#settings.dialTimeoutMs, ip);
-      if (answer.kind === "answered") {
-        this.#monitor.responded(watch, answer.leader);
-      }
+      await this.#get(address, "/livez", 2 * this.#settings.dialTimeoutMs, { ip });
       return;
     }
     const obstacle = await this.#greet(new Watch(this.#monitor, address, "probe"), 1, ip);
@@ -238,9 +233,15 @@ export class Http {
     }
   }
 
-  async #get(address: Address, path: string, budgetMs: number): Promise<Answered | Failed> {
+  async #get(
+    address: Address,
+    path: string,
+    budgetMs: number,
+    question?: Pick<Peer, "ip">,
+  ): Promise<Answered | Failed> {
     const [watch, isOurs] = [new Watch(this.#monitor, address, "probe"), this.knows(address)];
-    const answer = await this.#getOnce(watch, path, budgetMs, "");
+    watch.isQuestion = question !== undefined;
+    const answer = await this.#getOnce(watch, path, budgetMs, question?.ip ?? "");
     if (isOurs && answer.kind === "answered") {
       this.#monitor.responded(watch, answer.leader);
     }
