@@ -160,6 +160,11 @@ pub(crate) enum Command {
     /// webhook route, the request needs that route's signature. A route that exempts a path, from a
     /// signature or with `pass_through`, applies only to the spelling that you configured.
     ///
+    /// A request may have 100 headers with 64 KiB in total, or it gets 431. Its body must arrive
+    /// within 30 seconds. An idle connection closes after 75 seconds. Memory use is at most one
+    /// body per connection, plus one body and two 1 MiB responses per running request. A webhook
+    /// route reads at most 32 bodies over 1 MiB at a time.
+    ///
     /// SIGHUP reloads the settings, secrets and certificates. If any of them is invalid, the proxy
     /// keeps the old ones. A change of the listen addresses, the connection limit or the log format
     /// needs a restart.
@@ -241,7 +246,7 @@ pub(crate) enum Command {
     /// With --own-lock, it tests a service that does not use Tenure, and starts no cluster.
     ///
     /// The requests are real, and their effects stay: use a test database.
-    #[command(after_help = crash_test::AFTER_HELP)]
+    #[command(after_help = crash_test::AFTER_HELP, after_long_help = crash_test::after_long_help())]
     CrashTest(Box<crash_test::Args>),
     /// Advance a test cluster's clock and inject faults (see `tenure dev --test`)
     Test(test::Args),
@@ -254,6 +259,15 @@ pub(crate) enum Command {
     ///
     /// CMD generates its own load: it should deliver each key to several workers, with leases of a
     /// few seconds. CMD is stopped if it is still running one minute after the last fault.
+    ///
+    /// A holder of a lock may have any number of side effects. The run is invalid if one is
+    /// accepted after that of a later holder. For a semaphore, report your own key; each slot is
+    /// checked separately.
+    ///
+    /// A holder named chaos-rival takes over and abandons each lease that expires while CMD is
+    /// frozen. The run can find a missing fencing check only if a new holder writes before the old
+    /// holder does. To make that likely, give each worker its own client, and let actions take very
+    /// different times, in many small steps.
     #[command(after_help = chaos::EXIT_CODES)]
     Chaos(chaos::Args),
     /// Measure the throughput and latency of a cluster

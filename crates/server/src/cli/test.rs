@@ -33,6 +33,10 @@ enum Action {
         action: ClockAction,
     },
     /// Inject a fault into matching requests
+    ///
+    /// Each command in a batch counts as a request. A lost or delayed request, or a lost response,
+    /// affects its whole batch. Other faults affect only the commands that they match. No fault
+    /// matches a multi-record command, such as `acquire_all`.
     Fault(FaultArgs),
     /// List all faults, and how often each has fired
     Faults,

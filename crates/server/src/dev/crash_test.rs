@@ -24,6 +24,7 @@ mod commits;
 mod effects;
 mod gaps;
 mod gate;
+mod help;
 mod http;
 mod inject;
 mod late;
@@ -53,7 +54,8 @@ use anyhow::{Context as _, anyhow, ensure};
 
 use crate::common::output::{self, Format, say};
 use crate::common::stop::Stop;
-pub(crate) use args::{AFTER_HELP, Args};
+pub(crate) use args::Args;
+pub(crate) use help::{AFTER_HELP, after_long_help};
 use report::Report;
 use rig::Rig;
 use trial::Ending;

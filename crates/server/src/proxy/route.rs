@@ -79,6 +79,9 @@ pub(super) struct RouteSettings {
     #[arg(long, value_name = "NAME", help_heading = "Idempotency-Key")]
     auth_header: Option<String>,
     /// JSON pointer to the caller's ID in the --auth-url response body, such as /user/id
+    ///
+    /// With this flag, the GET to --auth-url has no method override headers. If that GET goes to
+    /// the upstream's address, it keeps the caller's Host and X-Forwarded-Host.
     #[arg(long, value_name = "POINTER", help_heading = "Idempotency-Key")]
     auth_json: Option<String>,
     /// Treat all callers as one principal; they can read each other's responses

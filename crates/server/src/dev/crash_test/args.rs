@@ -10,27 +10,6 @@ use hyper::header::HeaderName;
 use super::body::BodyFlags;
 use crate::common::durations::Millis;
 
-/// The end of the help.
-pub(crate) const AFTER_HELP: &str = r#"Placeholders:
-  {key}      a fresh UUID for each trial, also sent as Idempotency-Key
-  {number}   nine fresh digits for each trial
-  {attempt}  fresh for each retry
-  {port}     the value of PORT
-  {before}   the output of --before
-  {before.1} its first line, and so on up to 9
-
-Exit codes: 0 valid, 1 invalid, 2 not tested
-
-Examples:
-  tenure crash-test --url 'http://127.0.0.1:{port}/orders' --data '{"order": "{key}"}' \
-    --count "psql -Atc \"select count(*) from orders where id = '{key}'\"" \
-    --via DATABASE_URL --api STRIPE_URL -- ./serve
-
-  # A service without Tenure, whose protection is a unique key
-  tenure crash-test --own-lock 0 --url 'http://127.0.0.1:{port}/orders' -d 'order={key}' \
-    --count "psql -Atc \"select count(*) from orders where id = '{key}'\"" \
-    --via DATABASE_URL -- ./serve"#;
-
 /// A longer time is probably the retention of a finished request's key.
 const OWN_LOCK_MAX: Millis = Millis(60 * 60 * 1000);
 const DAY: Millis = Millis(24 * 60 * 60 * 1000);
@@ -62,6 +41,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "CMD")]
     pub(super) pending: Option<String>,
     /// Shell command that prints the number of effects of {key} or {number}, or their sum; may be repeated
+    ///
+    /// A signed decimal is compared by magnitude, so -25.00 instead of -12.50 is a repeat. The
+    /// command must exit with 0. It may exit with 1 only if it prints 0 and no error, as `grep -c`
+    /// does.
     #[arg(long, value_name = "CMD", required = true)]
     pub(super) count: Vec<String>,
     /// Relay and break the connections to the database whose URL, host:port or port is in this
@@ -74,6 +57,16 @@ pub(crate) struct Args {
     pub(super) api: Vec<String>,
     /// For a service without Tenure: the time after which the lock of an unfinished request expires,
     /// or 0 for a unique key. Starts no cluster
+    ///
+    /// Before the trials, the test sends one duplicate without a fault. From then on, a response
+    /// with that status and body, ignoring IDs, means "done", even if it is a 409. Such a response
+    /// counts as a success, so all effects must exist. A 401, 403, 429, 5xx or Retry-After never
+    /// means done. If the clean duplicate gets one of those, the run is not tested, unless the
+    /// duplicate repeated an effect.
+    ///
+    /// After the last trial, the test waits until all locks have expired. For each key, it then
+    /// counts, sends a last duplicate, and counts again. A key that still gets no final response is
+    /// stuck. If a 429 lasts for --patience, the verdict is "not tested".
     #[arg(long, value_name = "DURATION", value_parser = own_lock, requires_all = ["url", "via"], conflicts_with = "send")]
     pub(super) own_lock: Option<Millis>,
     /// Maximum time that background work needs to recover from a crash. Adds the trials that break

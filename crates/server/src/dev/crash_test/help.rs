@@ -1,0 +1,70 @@
+//! The text that follows the flags in the help of `tenure crash-test`.
+
+/// The end of `-h`.
+pub(crate) const AFTER_HELP: &str = r#"Placeholders:
+  {key}      a fresh UUID for each trial, also sent as Idempotency-Key
+  {number}   nine fresh digits for each trial
+  {attempt}  a fresh UUID for each retry
+  {port}     a free port, which the service gets in PORT
+  {before}   the output of --before
+  {before.1} its first line, and so on up to 9; percent-encoded in a URL and in a form
+
+Exit codes: 0 valid, 1 invalid, 2 not tested
+
+Examples:
+  tenure crash-test --url 'http://127.0.0.1:{port}/orders' --data '{"order": "{key}"}' \
+    --count "psql -Atc \"select count(*) from orders where id = '{key}'\"" \
+    --via DATABASE_URL --api STRIPE_URL -- ./serve
+
+  # A service without Tenure, whose protection is a unique key
+  tenure crash-test --own-lock 0 --url 'http://127.0.0.1:{port}/orders' -d 'order={key}' \
+    --count "psql -Atc \"select count(*) from orders where id = '{key}'\"" \
+    --via DATABASE_URL -- ./serve"#;
+
+const TRIALS: &str = "\
+Steps:
+  A step is a statement with the key, any other write, the COMMIT after a step,
+  or a write to an --api. The test keeps the steps that three clean requests
+  share. Of a repeated step, it keeps the first and the last. It ignores reads
+  without the key, and writes without the key that the idle service also makes.
+  A step can commit if it is a COMMIT, a statement outside a transaction (even
+  a read), or a write to an API.
+
+  If two keys do not reach a step, its trial is listed as not covered. With
+  --own-lock, the trial is not tested instead.
+
+Trials for every service:
+  duplicate, concurrent duplicates
+      The request is sent again, or four times at once.
+  500 from STEP
+      A write to an API fails.
+  lose the response to STEP, kill after STEP
+      After a write to an API, or a commit that changes a count, the response
+      is lost or the service gets SIGKILL.
+  break VAR at STEP
+      The connection breaks before a database step arrives.
+  kill before STEP
+      The service gets SIGKILL before a step that can commit.
+
+Trials with --own-lock:
+  duplicate before STEP
+      A duplicate runs while a step that can commit is held.
+  duplicate after a restart
+      The service restarts between a request and its duplicate.
+
+Trials with Tenure:
+  break VAR request N
+      All connections break before a database request with the key. This
+      replaces `break VAR at STEP` for that step.
+  kill after acquire, kill before complete, kill after complete
+      The service gets SIGKILL around each call to Tenure, except multi-record
+      commands such as acquire_all.
+  lose the lease before complete
+      Another holder takes the lease.
+  duplicate during an outage
+      The request is sent again while Tenure is unreachable.";
+
+/// The end of `--help`.
+pub(crate) fn after_long_help() -> String {
+    format!("{TRIALS}\n\n{AFTER_HELP}")
+}
