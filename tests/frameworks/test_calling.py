@@ -25,6 +25,7 @@ from tenure.wsgi import Environ, Idempotency, Options, Start
 
 HERE = Path(__file__).parent
 PAGE = HERE / "../../docs/use/calling.md"
+JAVASCRIPT_EXAMPLE = HERE / "../../clients/typescript/examples/caller.mjs"
 GO_EXAMPLE = HERE / "../../clients/go/interop/caller/post.go"
 # TENURE_APPS selects each caller with the applications in its language.
 CALLERS = {
@@ -36,7 +37,6 @@ CALLERS = {
 APPS = os.environ.get("TENURE_APPS")
 
 JAVASCRIPT = """
-import axios from "axios";
 let paused;
 const Date = { now: () => paused };
 const setTimeout = (resolve, ms) => resolve((paused += ms));
@@ -83,7 +83,7 @@ def command_of(caller: str, folder: Path) -> list[str]:
     if caller == "requests":
         return [sys.executable, "-c", blocks["py"] + PYTHON]
     if caller != "go":
-        code = f"{blocks['js']}const post = postWith{caller};{JAVASCRIPT}"
+        code = f"{JAVASCRIPT_EXAMPLE.read_text()}const post = postWith{caller};{JAVASCRIPT}"
         return ["node", "--input-type=module", "--eval", code]
     code = GO_EXAMPLE.read_text().replace("package caller", 'package main; import ("fmt"; "os")')
     code = code.replace("time.Now()", "clock").replace("time.After(", "skip(")

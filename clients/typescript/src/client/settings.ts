@@ -56,7 +56,9 @@ export interface ClientOptions {
   readonly closeTimeoutMs?: number;
   /**
    * The maximum number of connections used to wait for locks or watch their holders: 128 by
-   * default. Further waiters take turns, and further watchers poll.
+   * default. One lock can use half of these connections, and its other waiters queue in the
+   * process. When three quarters are in use, further waiters take turns. They keep their positions,
+   * but may get a free lock a few seconds late. Watchers that get no connection poll.
    */
   readonly lockConnections?: number;
   /**
