@@ -160,10 +160,10 @@ pub(crate) enum Command {
     /// webhook route, the request needs that route's signature. A route that exempts a path, from a
     /// signature or with `pass_through`, applies only to the spelling that you configured.
     ///
-    /// A request may have 100 headers with 64 KiB in total, or it gets 431. Its body must arrive
-    /// within 30 seconds. An idle connection closes after 75 seconds. Memory use is at most one
-    /// body per connection, plus one body and two 1 MiB responses per running request. A webhook
-    /// route reads at most 32 bodies over 1 MiB at a time.
+    /// A request may have 100 headers with 64 KiB in total, or it gets 431. The body of a
+    /// deduplicated request must arrive within 30 seconds. An idle connection closes after 75
+    /// seconds. Memory use is at most one body per connection, plus one body and two 1 MiB
+    /// responses per running request. A webhook route reads at most 32 bodies over 1 MiB at a time.
     ///
     /// SIGHUP reloads the settings, secrets and certificates. If any of them is invalid, the proxy
     /// keeps the old ones. A change of the listen addresses, the connection limit or the log format
@@ -261,8 +261,8 @@ pub(crate) enum Command {
     /// few seconds. CMD is stopped if it is still running one minute after the last fault.
     ///
     /// A holder of a lock may have any number of side effects. The run is invalid if one is
-    /// accepted after that of a later holder. For a semaphore, report your own key; each slot is
-    /// checked separately.
+    /// accepted after that of a later holder. For a semaphore, report the semaphore's key. The
+    /// token identifies the slot, and each slot is checked separately.
     ///
     /// A holder named chaos-rival takes over and abandons each lease that expires while CMD is
     /// frozen. The run can find a missing fencing check only if a new holder writes before the old

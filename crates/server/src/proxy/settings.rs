@@ -25,9 +25,9 @@ pub(super) struct ProxySettings {
     /// URL of the service to forward requests to
     ///
     /// The proxy adds a Forwarded header with `for`, `proto` and `host`. If the request already has
-    /// Forwarded, the proxy appends only `for`. If the request has X-Forwarded-* or X-Real-IP, the
-    /// proxy adds no Forwarded. With --tls-cert, a request that names no protocol gets
-    /// `X-Forwarded-Proto: https`.
+    /// Forwarded, the proxy appends only `for`. Otherwise, if the request has a gateway's header,
+    /// such as X-Forwarded-* or X-Real-IP, the proxy adds no Forwarded. With --tls-cert, a request
+    /// that names no protocol gets `X-Forwarded-Proto: https`.
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
     /// Service name, used as the prefix of its scopes; must be the same on all of its proxies

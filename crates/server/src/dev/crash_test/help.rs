@@ -30,8 +30,9 @@ Steps:
   A step can commit if it is a COMMIT, a statement outside a transaction (even
   a read), or a write to an API.
 
-  If two keys do not reach a step, its trial is listed as not covered. With
-  --own-lock, the trial is not tested instead.
+  If a trial's request does not reach its step, the test tries once more with
+  a new key. After a second miss, the trial is listed as not covered. With
+  --own-lock, its verdict is \"not tested\" instead.
 
 Trials for every service:
   duplicate, concurrent duplicates
@@ -57,8 +58,8 @@ Trials with Tenure:
       All connections break before a database request with the key. This
       replaces `break VAR at STEP` for that step.
   kill after acquire, kill before complete, kill after complete
-      The service gets SIGKILL around each call to Tenure, except multi-record
-      commands such as acquire_all.
+      The service gets SIGKILL after each granted acquire, and before and after
+      each complete. Multi-record commands, such as acquire_all, get no trial.
   lose the lease before complete
       Another holder takes the lease.
   duplicate during an outage
