@@ -136,13 +136,23 @@ pub fn dev(arguments: &[&str]) -> Command {
 }
 
 impl Cluster {
-    /// Starts three nodes and waits until they are ready.
+    /// Starts three nodes and waits until they are ready. Their silence timeout is off, because a
+    /// busy machine can pause a leader for 300 ms. [`Self::of`] keeps that default.
     ///
     /// # Panics
     /// When they do not come up.
     #[must_use]
     pub fn start() -> Self {
-        Self::of(3)
+        Self::start_with(&[])
+    }
+
+    /// [`Self::start`], with more settings.
+    ///
+    /// # Panics
+    /// When they do not come up.
+    #[must_use]
+    pub fn start_with(settings: &[(&str, &str)]) -> Self {
+        Self::with(3, &[&[("TENURE_SILENT_LEADER_TIMEOUT_MS", "0")], settings].concat())
     }
 
     /// Starts three nodes with election timeouts of 6 to 7 seconds, so a busy machine causes no election.
@@ -160,12 +170,8 @@ impl Cluster {
     /// When they do not come up.
     #[must_use]
     pub fn steady_with(settings: &[(&str, &str)]) -> Self {
-        let timeouts = [
-            ("TENURE_ELECTION_MIN_MS", "6000"),
-            ("TENURE_ELECTION_MAX_MS", "7000"),
-            ("TENURE_SILENT_LEADER_TIMEOUT_MS", "0"),
-        ];
-        Self::with(3, &[&timeouts, settings].concat())
+        let timeouts = [("TENURE_ELECTION_MIN_MS", "6000"), ("TENURE_ELECTION_MAX_MS", "7000")];
+        Self::start_with(&[&timeouts, settings].concat())
     }
 
     /// Starts a number of nodes and waits until they are ready.

@@ -123,7 +123,7 @@ fn a_node_far_behind_installs_a_snapshot_of_more_than_100_mib_under_load() {
 #[test]
 fn with_an_almost_full_disk_only_commands_that_free_space_are_accepted() {
     // No disk has so much free space.
-    let mut cluster = Cluster::with(3, &[("TENURE_MIN_FREE_DISK_MB", "1000000000")]);
+    let mut cluster = Cluster::start_with(&[("TENURE_MIN_FREE_DISK_MB", "1000000000")]);
     let node = cluster.node(cluster.follower()).http.clone();
     let name = json!({ "scope": "s", "key": "k" });
     let refused = eventually("the disk was looked at", Duration::from_secs(10), || {

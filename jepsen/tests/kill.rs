@@ -192,7 +192,7 @@ fn a_cluster_with_random_kills_gives_no_wrong_answer() {
 /// Sends requests to a paused leader. When it resumes, it is no longer the leader.
 #[test]
 fn a_resumed_leader_does_not_answer_from_its_old_state() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::of(3);
     let leader = cluster.leader();
     let old = cluster.node(leader).http.clone();
     let name = json!({ "scope": "pause", "key": "k" });

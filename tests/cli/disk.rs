@@ -62,7 +62,7 @@ fn a_node_stops_when_its_directory_is_deleted_but_not_when_it_is_renamed() {
 
 #[test]
 fn scrubs_new_log_files_and_a_snapshot_install_under_load_stop_no_node() {
-    let mut cluster = Cluster::with(3, &[("TENURE_SNAPSHOT_ENTRIES", "20")]);
+    let mut cluster = Cluster::start_with(&[("TENURE_SNAPSHOT_ENTRIES", "20")]);
     let [leader, away] = [cluster.leader(), cluster.follower()].map(|id| cluster.node(id).clone());
     cluster.kill(away.id);
     thread::scope(|scope| {

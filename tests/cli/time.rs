@@ -93,7 +93,7 @@ fn a_surviving_disk_has_the_date_of_its_newest_entry_although_time_stood_still()
         let printed = std::process::Command::new("date").args(flags).arg("+%s").output().unwrap();
         String::from_utf8(printed.stdout).unwrap().trim().parse::<i64>().unwrap()
     };
-    let mut cluster = Cluster::with(3, &[("TENURE_IDLE_TICK_MS", "100")]);
+    let mut cluster = Cluster::start_with(&[("TENURE_IDLE_TICK_MS", "100")]);
     let leader = cluster.leader();
     let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
     followers.into_iter().for_each(|id| cluster.pause(id));
@@ -121,7 +121,7 @@ fn a_surviving_disk_has_the_date_of_its_newest_entry_although_time_stood_still()
 
 #[test]
 fn ages_include_an_outage_and_a_restore() {
-    let mut cluster = Cluster::with(3, &[("TENURE_IDLE_TICK_MS", "2000")]);
+    let mut cluster = Cluster::start_with(&[("TENURE_IDLE_TICK_MS", "2000")]);
     let (first, directory) = (cluster.node(1).clone(), tempfile::tempdir().unwrap());
     let (node, backup) = (first.http.as_str(), directory.path().join("backup"));
     let begun = Instant::now();
