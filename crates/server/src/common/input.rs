@@ -1,8 +1,9 @@
 //! Flags and files as people write them, on top of [`tenure_api::input`].
 
+mod pasted;
+
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::ops::Range;
 use std::path::Path;
 
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error as _};
@@ -143,36 +144,8 @@ pub(crate) fn parse_toml<T: DeserializeOwned>(file: &Path, text: &str) -> Result
         error.set_input(None);
         let reason = error.to_string().trim_end().replace('\n', " ");
         let reason = with_nearest_key(&reason).unwrap_or(reason);
-        let reason = with_pasted_character(text, error.span(), &reason).unwrap_or(reason);
+        let reason = pasted::explain(text, error.span(), &reason).unwrap_or(reason);
         format!("{} is not a valid configuration: line {line}: {reason}", file.display())
-    })
-}
-
-/// What a web page or a word processor puts in place of spaces and quotes, and the remedy.
-const PASTED: [(&[char], &str, &str); 4] = [
-    (&['\u{a0}', '\u{2007}', '\u{202f}'], "a no-break space", "replace it with a space"),
-    (
-        &['\u{2002}', '\u{2003}', '\u{2009}', '\u{3000}'],
-        "a typographic space",
-        "replace it with a space",
-    ),
-    (&['\u{200b}', '\u{2060}', '\u{feff}'], "an invisible character", "delete it"),
-    (
-        &['\u{2018}', '\u{2019}', '\u{201c}', '\u{201d}'],
-        "a curly quote",
-        "replace it with a straight quote",
-    ),
-];
-
-/// Names such a character in the line of an error. The parser's reason follows, because the character may
-/// be innocent, as in a comment.
-fn with_pasted_character(text: &str, span: Option<Range<usize>>, reason: &str) -> Option<String> {
-    let line = text.lines().nth(line_at(text, span?.start) - 1)?;
-    (1..).zip(line.chars()).find_map(|(column, found): (usize, char)| {
-        let (_, name, remedy) =
-            PASTED.iter().find(|(characters, ..)| characters.contains(&found))?;
-        let code = u32::from(found);
-        Some(format!("column {column} has {name} (U+{code:04X}): {remedy} ({reason})"))
     })
 }
 
@@ -249,6 +222,25 @@ mod tests {
             assert!(error.contains(expected), "{error}");
         }
         assert!(parse("a = 'b\u{a0}c' # it\u{2019}s fine").is_ok());
+    }
+
+    #[test]
+    fn a_pasted_character_in_a_string_or_a_comment_is_not_blamed() {
+        let error = |text| {
+            parse_toml::<std::collections::BTreeMap<String, IpAddr>>(Path::new("a.toml"), text)
+                .unwrap_err()
+        };
+        let after_string = error("a = \"Bob\u{2019}s\"\u{a0}");
+        assert!(after_string.contains("line 1: column 12 has a no-break space"), "{after_string}");
+        for text in ["a = 1 # it\u{2019}s", "a b = \"it\u{2019}s\""] {
+            assert!(!error(text).contains("U+"), "{}", error(text));
+        }
+        for (text, expected) in [
+            ("a = '::1\u{a0}'", "; column 9 has a no-break space (U+00A0)"),
+            ("a = \"::1\u{201d}\n", "; column 9 has a curly quote (U+201D)"),
+        ] {
+            assert!(error(text).ends_with(expected), "{}", error(text));
+        }
     }
 
     #[test]
