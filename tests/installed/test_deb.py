@@ -62,6 +62,15 @@ def test_deploy_upgrade_back_up_and_restore(operator):
     operator.until("tenure cluster health")
     assert_replays(operator)
 
+    join, promote = blocks("disaster-recovery.md", "After a restore or recovery")
+    operator.run(join)
+    eventually("the nodes have joined", lambda: len(members(operator)) == 3)
+    operator.run(promote)
+    # The new voters form a majority, and need no TENURE_JOIN at a later start.
+    operator.run("ssh 10.0.0.1 systemctl stop tenure; ssh 10.0.0.2 systemctl restart tenure")
+    operator.until("tenure cluster health")
+    assert_replays(operator)
+
 
 @contextmanager
 def payments(operator):
