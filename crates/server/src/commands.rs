@@ -260,9 +260,10 @@ pub(crate) enum Command {
     /// CMD generates its own load: it should deliver each key to several workers, with leases of a
     /// few seconds. CMD is stopped if it is still running one minute after the last fault.
     ///
-    /// A holder of a lock may have any number of side effects. The run is invalid if one is
-    /// accepted after that of a later holder. For a semaphore, report the semaphore's key. The
-    /// token identifies the slot, and each slot is checked separately.
+    /// To test a lock, report each side effect with its holder's token. A holder may have any
+    /// number of side effects. The run is invalid if an earlier holder's side effect is accepted
+    /// after a later holder's. For a semaphore, report the semaphore's key. The token identifies
+    /// the slot, and each slot is checked separately.
     ///
     /// A holder named chaos-rival takes over and abandons each lease that expires while CMD is
     /// frozen. The run can find a missing fencing check only if a new holder writes before the old

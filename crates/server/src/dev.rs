@@ -35,7 +35,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
   tenure dev -o json       # one line once there is a leader, for scripts
   tenure dev --test        # in memory; `tenure test` controls time and faults")]
 pub(crate) struct Args {
-    /// Number of nodes [default: 3, or the number in the data directory]
+    /// Number of nodes [default: 3, or 1 with --test, or the number in the data directory]
     #[arg(long)]
     nodes: Option<u64>,
     /// Keep the data in this directory across restarts [default: a temporary directory]

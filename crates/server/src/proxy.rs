@@ -29,8 +29,10 @@ use crate::proxy::settings::{Checked, ProxySettings};
 #[command(
     mut_arg("config", |client| client.long("client-config")),
     after_help = "Examples:
-  tenure proxy --listen 127.0.0.1:8080 --upstream http://127.0.0.1:3000 --service shop --principal-header X-User
-  tenure proxy --listen 127.0.0.1:8080 --upstream http://127.0.0.1:3000 --service hooks --webhook stripe --secret-file whsec
+  tenure proxy --listen 127.0.0.1:8080 --upstream http://127.0.0.1:3000 --service shop \\
+    --principal-header X-User
+  tenure proxy --listen 127.0.0.1:8080 --upstream http://127.0.0.1:3000 --service hooks \\
+    --webhook stripe --secret-file whsec
   tenure proxy --config /etc/tenure/proxy.toml"
 )]
 pub(crate) struct Args {

@@ -17,7 +17,7 @@ use crate::common::reply::{self, Failure};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  tenure lease policy payouts manual         # only an operator can end an expired lease in this scope
+  tenure lease policy payouts manual         # an expired lease in this scope needs an operator
   tenure lease policy --prefix shop. manual  # the same for all scopes with this prefix
   tenure list payouts --expired              # list the expired leases and their tokens
   tenure lease hand-over payouts 2026-12 --token 7 --reason 'the bank has no such transfer'

@@ -58,11 +58,11 @@ pub(crate) struct Args {
     /// For a service without Tenure: the time after which the lock of an unfinished request expires,
     /// or 0 for a unique key. Starts no cluster
     ///
-    /// Before the trials, the test sends one duplicate without a fault. From then on, a response
-    /// with that status and body, ignoring IDs, means "done", even if it is a 409. Such a response
-    /// counts as a success, so all effects must exist. A 401, 403, 429, 5xx or Retry-After never
-    /// means done. If the clean duplicate gets one of those, the run is not tested, unless the
-    /// duplicate repeated an effect.
+    /// Before the trials, the test sends one duplicate without a fault, and records its response. A
+    /// later response with the same status and body, ignoring IDs, counts as a success, even if it
+    /// is a 409. All effects must then exist. A 401, 403, 429 or 5xx, or a response with
+    /// Retry-After, never counts as such a success. If the first duplicate gets one of those, the
+    /// verdict is "not tested", unless that duplicate repeated an effect.
     ///
     /// After the last trial, the test waits until all locks have expired. For each key, it then
     /// counts, sends a last duplicate, and counts again. A key that still gets no final response is

@@ -7,7 +7,8 @@ pub(crate) const AFTER_HELP: &str = r#"Placeholders:
   {attempt}  a fresh UUID for each retry
   {port}     a free port, which the service gets in PORT
   {before}   the output of --before
-  {before.1} its first line, and so on up to 9; percent-encoded in a URL and in a form
+  {before.1} its first line, and so on up to 9; percent-encoded in a
+             URL and in a form
 
 Exit codes: 0 valid, 1 invalid, 2 not tested
 
@@ -23,16 +24,17 @@ Examples:
 
 const TRIALS: &str = "\
 Steps:
-  A step is a statement with the key, any other write, the COMMIT after a step,
-  or a write to an --api. The test keeps the steps that three clean requests
-  share. Of a repeated step, it keeps the first and the last. It ignores reads
-  without the key, and writes without the key that the idle service also makes.
-  A step can commit if it is a COMMIT, a statement outside a transaction (even
-  a read), or a write to an API.
+  A step is a statement with the key, any other write, the COMMIT after
+  a step, or a write to an --api. The test keeps the steps that three
+  clean requests share. Of a repeated step, it keeps the first and the
+  last. It ignores reads without the key, and writes without the key
+  that the idle service also makes. A step can commit if it is a
+  COMMIT, a statement outside a transaction (even a read), or a write
+  to an API.
 
-  If a trial's request does not reach its step, the test tries once more with
-  a new key. After a second miss, the trial is listed as not covered. With
-  --own-lock, its verdict is \"not tested\" instead.
+  If a trial's request does not reach its step, the test tries once
+  more with a new key. After a second miss, the trial is listed as not
+  covered. With --own-lock, its verdict is \"not tested\" instead.
 
 Trials for every service:
   duplicate, concurrent duplicates
@@ -40,8 +42,8 @@ Trials for every service:
   500 from STEP
       A write to an API fails.
   lose the response to STEP, kill after STEP
-      After a write to an API, or a commit that changes a count, the response
-      is lost or the service gets SIGKILL.
+      After a write to an API, or a commit that changes a count, the
+      response is lost or the service gets SIGKILL.
   break VAR at STEP
       The connection breaks before a database step arrives.
   kill before STEP
@@ -55,11 +57,12 @@ Trials with --own-lock:
 
 Trials with Tenure:
   break VAR request N
-      All connections break before a database request with the key. This
-      replaces `break VAR at STEP` for that step.
+      All connections break before a database request with the key.
+      This replaces `break VAR at STEP` for that step.
   kill after acquire, kill before complete, kill after complete
-      The service gets SIGKILL after each granted acquire, and before and after
-      each complete. Multi-record commands, such as acquire_all, get no trial.
+      The service gets SIGKILL after each granted acquire, and before
+      and after each complete. Multi-record commands, such as
+      acquire_all, get no trial.
   lose the lease before complete
       Another holder takes the lease.
   duplicate during an outage
