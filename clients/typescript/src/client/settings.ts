@@ -40,7 +40,11 @@ export interface ClientOptions {
    * that the request may wait for another holder is added.
    */
   readonly sendTimeoutMs?: number;
-  /** The time limit for connecting to a node and checking its cluster ID: 1 s by default. */
+  /**
+   * The time limit for connecting to a node and checking its cluster ID: 1 s by default. For a
+   * minute after a leader change, a client without a region allows four times as long for that
+   * check.
+   */
   readonly dialTimeoutMs?: number;
   /**
    * How long the client keeps trying to store a result, even after its call has thrown: 5 min by

@@ -113,7 +113,8 @@ public final class TenureBuilder {
 
   /**
    * Sets the connection timeout: how long a node may take to accept a connection and report its
-   * cluster ID. The default is 1 second.
+   * cluster ID. The default is 1 second. For a minute after a leader change, a client without a
+   * region allows four times as long for that report.
    */
   public TenureBuilder dialTimeout(Duration dialTimeout) {
     this.dialTimeout = positive("dialTimeout", dialTimeout);
