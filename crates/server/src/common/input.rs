@@ -232,15 +232,23 @@ mod tests {
         };
         let after_string = error("a = \"Bob\u{2019}s\"\u{a0}");
         assert!(after_string.contains("line 1: column 12 has a no-break space"), "{after_string}");
-        for text in ["a = 1 # it\u{2019}s", "a b = \"it\u{2019}s\""] {
+        for text in ["a = 1 # it\u{2019}s", "a b = \"it\u{2019}s\"", "a = \"it\u{2019}s"] {
             assert!(!error(text).contains("U+"), "{}", error(text));
         }
         for (text, expected) in [
             ("a = '::1\u{a0}'", "; column 9 has a no-break space (U+00A0)"),
             ("a = \"::1\u{201d}\n", "; column 9 has a curly quote (U+201D)"),
+            ("a = \"it\u{2019}s\u{201d}", "; column 10 has a curly quote (U+201D)"),
         ] {
             assert!(error(text).ends_with(expected), "{}", error(text));
         }
+    }
+
+    #[test]
+    fn a_pasted_character_is_named_although_the_parser_fails_in_a_later_line() {
+        let text = "# it\u{2019}s\na = [\n\"x\",\u{a0}\n\"y\"]\n";
+        let error = parse_toml::<serde::de::IgnoredAny>(Path::new("a.toml"), text).unwrap_err();
+        assert!(error.contains("line 4: column 5 of line 3 has a no-break space"), "{error}");
     }
 
     #[test]
