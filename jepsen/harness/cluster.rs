@@ -415,11 +415,15 @@ impl Cluster {
     #[must_use]
     pub fn differing_states(&self) -> Vec<String> {
         let snapshots = eventually("all nodes are at one index", READY_WITHIN, || {
-            let taken = self
-                .nodes
-                .iter()
-                .map(|node| http::post(&node.http, "/v1/cluster/snapshot", &Value::Null).body());
-            let taken: Vec<Value> = taken.collect();
+            // All at once: on a busy disk, a snapshot can take longer than an idle tick.
+            let taken: Vec<Value> = std::thread::scope(|scope| {
+                let take = |node: &Node| {
+                    let node = node.http.clone();
+                    scope.spawn(move || http::post(&node, "/v1/cluster/snapshot", &Value::Null))
+                };
+                let taking: Vec<_> = self.nodes.iter().map(take).collect();
+                taking.into_iter().map(|taking| taking.join().unwrap().body()).collect()
+            });
             taken.iter().all(|one| one["index"] == taken[0]["index"]).then_some(taken)
         });
         let hashes: BTreeSet<String> =
