@@ -77,6 +77,8 @@ class Nodes(Cluster):
         self.is_spent = True
         self._frozen.add(node)
         self._nodes[node].send_signal(signal.SIGSTOP)
+        # Until one thread has been scheduled to take the signal, the others go on serving.
+        os.waitid(os.P_PID, self._nodes[node].pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def thaw(self, node: int) -> None:
         self._frozen.discard(node)
