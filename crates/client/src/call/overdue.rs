@@ -18,6 +18,9 @@ const MAX_GAP: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_millis(400);
 /// A younger wait may be for a free record, and so is treated like any other request.
 const PARKED: Duration = Duration::from_millis(800);
+/// A connection checks its node after at most four quiet seconds. If that check has no response, a
+/// wait is again treated like any other request.
+const UNHEARD: Duration = Duration::from_millis(4250);
 /// A frame has no term, so for this long the previous leader's name may be old news.
 const RETURN: Duration = Duration::from_secs(5);
 /// A look that is later than this shows that the client has stalled.
@@ -89,8 +92,6 @@ impl Pending {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Wait,
-    /// Look again only after news.
-    Park,
     /// Probe another node.
     Ask,
     /// Probe another node, and also the request's own.
@@ -188,7 +189,8 @@ impl Overdue {
     /// Decides about an overdue request, and sets the time of its next look.
     pub(super) fn look(&mut self, request: &mut Pending, link: Link, now: Instant) -> Step {
         let age = now.saturating_duration_since(request.sent_at);
-        let is_parked = request.is_wait && age >= PARKED;
+        let parked_until = link.heard_at + UNHEARD;
+        let is_parked = request.is_wait && age >= PARKED && now < parked_until;
         if !is_parked && request.is_excused(now) {
             request.look_at = now + MIN_GAP;
             return Step::Wait;
@@ -200,7 +202,8 @@ impl Overdue {
             return Step::Leave;
         }
         if is_parked {
-            return Step::Park;
+            request.look_at = parked_until;
+            return Step::Wait;
         }
         let gap = (age / 6).clamp(MIN_GAP, MAX_GAP);
         let pause = |from| from + (gap + gap / 5).min(MAX_GAP);

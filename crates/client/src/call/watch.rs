@@ -42,7 +42,7 @@ impl Watched<'_> {
             let step = monitor.rules.lock().look(&mut request, link, Instant::now());
             match step {
                 Step::Leave => break,
-                Step::Wait | Step::Park => {}
+                Step::Wait => {}
                 Step::Ask | Step::AskAnywhere => self.ask_other(step == Step::AskAnywhere),
                 Step::AskAndProbe => {
                     own_probes.push(monitor.probe(connection));
@@ -53,7 +53,7 @@ impl Watched<'_> {
                 biased;
                 Some(()) = own_probes.next() => {}
                 () = news => {}
-                () = sleep_until(request.look_at), if step != Step::Park => {}
+                () = sleep_until(request.look_at) => {}
             }
         }
         debug!(address = connection.address(), "an overdue request leaves its node");

@@ -50,10 +50,13 @@ impl Play {
             if !std::mem::take(&mut is_news) {
                 self.now = self.now.max(request.look_at);
             }
+            // The connection's own liveness check.
+            while self.responds_to_probes && self.link.heard_at + ms(4000) <= self.now {
+                self.link.heard_at += ms(4000);
+            }
             let age = (self.now - request.sent_at).as_millis();
             match self.look(request) {
                 Step::Leave => return Some(age),
-                Step::Park => break,
                 Step::Wait => continue,
                 Step::AskAndProbe if self.responds_to_probes => {
                     self.link.heard_at = self.now;
@@ -220,14 +223,30 @@ fn a_young_wait_follows_a_new_leader() {
 }
 
 #[test]
-fn a_parked_wait_asks_nothing_and_leaves_only_a_node_that_a_call_found_silent() {
+fn a_parked_wait_at_a_live_node_asks_nothing_and_leaves_when_a_call_finds_it_silent() {
     let mut play = Play { responds_to_probes: true, ..Play::at(A) };
     let mut wait = play.send(true);
     assert_eq!(play.until(&mut wait, 30_000), None);
     assert!(play.asked.iter().all(|age| *age < 800));
     play.respond(B, Some(B));
-    assert_eq!(play.look(&mut wait), Step::Park);
+    assert_eq!(play.look(&mut wait), Step::Wait);
     (play.responds_to_probes, play.named) = (false, Some(B));
     assert!(play.call(5000).is_some());
     assert_eq!(play.look(&mut wait), Step::Leave);
+}
+
+#[test]
+fn a_parked_wait_leaves_a_replaced_leader_that_misses_its_liveness_check() {
+    let mut play = Play { responds_to_probes: true, ..Play::at(A) };
+    let mut wait = play.send(true);
+    assert_eq!(play.until(&mut wait, 1000), None);
+    (play.responds_to_probes, play.named) = (false, Some(B));
+    let heard = (play.link.heard_at - wait.sent_at).as_millis();
+    assert_eq!(play.until(&mut wait, 30_000), Some(heard + 4250));
+}
+
+#[test]
+fn a_parked_wait_stays_at_a_paused_node_that_still_leads() {
+    let mut play = Play::at(A);
+    assert_eq!(play.until(&mut play.send(true), 30_000), None);
 }
