@@ -28,6 +28,8 @@ const PLACES: usize = IN_FLIGHT - 1;
 /// How often a connection checks whether the node still sends something. It does so only while
 /// calls wait.
 const LOOK: Duration = Duration::from_secs(2);
+/// The maximum time between a node's last bytes and the next liveness check, while calls wait.
+pub const MAX_QUIET: Duration = LOOK.saturating_mul(2);
 /// After one silent interval, the connection sends a liveness check to the node. After this many in
 /// a row, it gives up the node. By then the node has had 4 s to answer, which is more than its own
 /// limit for a request (`request_timeout_ms`).

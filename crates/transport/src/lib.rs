@@ -44,7 +44,7 @@ mod tcp;
 pub mod tls;
 pub mod wire;
 
-pub use calls::{Envelope, Sender, places, places_for};
+pub use calls::{Envelope, MAX_QUIET, Sender, places, places_for};
 pub use connection::{Budget, Connection, Watch};
 pub use dial::{DialError, DialTimeouts};
 pub use error::{ConnectionError, NotSent};

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tenure_transport::MAX_QUIET;
 use tokio::time::Instant;
 
 const MIN_DELAY: Duration = Duration::from_millis(250);
@@ -18,9 +19,8 @@ const MAX_GAP: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_millis(400);
 /// A younger wait may be for a free record, and so is treated like any other request.
 const PARKED: Duration = Duration::from_millis(800);
-/// A connection checks its node after at most four quiet seconds. If that check has no response, a
-/// wait is again treated like any other request.
-const UNHEARD: Duration = Duration::from_millis(4250);
+/// If the connection's liveness check is overdue, a wait is again treated like any other request.
+const UNHEARD: Duration = MAX_QUIET.saturating_add(MIN_DELAY);
 /// A frame has no term, so for this long the previous leader's name may be old news.
 const RETURN: Duration = Duration::from_secs(5);
 /// A look that is later than this shows that the client has stalled.

@@ -51,8 +51,8 @@ impl Play {
                 self.now = self.now.max(request.look_at);
             }
             // The connection's own liveness check.
-            while self.responds_to_probes && self.link.heard_at + ms(4000) <= self.now {
-                self.link.heard_at += ms(4000);
+            while self.responds_to_probes && self.link.heard_at + MAX_QUIET <= self.now {
+                self.link.heard_at += MAX_QUIET;
             }
             let age = (self.now - request.sent_at).as_millis();
             match self.look(request) {
