@@ -510,20 +510,8 @@ impl Fleet {
     /// Compares the state hashes of all nodes at the same log index, and returns them if they
     /// differ. `None` if the nodes do not reach the same index in time.
     pub(crate) fn differing_states(&self) -> Option<Vec<Value>> {
-        let taken = until(READY_WITHIN, || {
-            // All at once, so that no idle tick comes in between.
-            let taken: Vec<Value> = std::thread::scope(|scope| {
-                let ask = |member: &Member| {
-                    let (node, path) = (self.http(member.host), "/v1/cluster/snapshot");
-                    scope.spawn(move || http::ask(&node, "POST", path, b"null").ok()?.json())
-                };
-                let asked: Vec<_> = self.members.iter().map(ask).collect();
-                asked.into_iter().filter_map(|asked| asked.join().ok()?).collect()
-            });
-            let first = taken.first()?["index"].as_u64()?;
-            let same = taken.iter().all(|one| one["index"].as_u64() == Some(first));
-            (same && taken.len() == self.members.len()).then_some(taken)
-        })?;
+        let nodes: Vec<String> = self.members.iter().map(|member| self.http(member.host)).collect();
+        let taken = until(READY_WITHIN, || http::snapshots_at_one_index(&nodes))?;
         let same = taken.iter().all(|one| one["hash"] == taken[0]["hash"]);
         Some(if same { Vec::new() } else { taken })
     }

@@ -414,17 +414,9 @@ impl Cluster {
     /// When the nodes do not reach the same log index in time.
     #[must_use]
     pub fn differing_states(&self) -> Vec<String> {
+        let nodes: Vec<String> = self.nodes.iter().map(|node| node.http.clone()).collect();
         let snapshots = eventually("all nodes are at one index", READY_WITHIN, || {
-            // All at once: on a busy disk, a snapshot can take longer than an idle tick.
-            let taken: Vec<Value> = std::thread::scope(|scope| {
-                let take = |node: &Node| {
-                    let node = node.http.clone();
-                    scope.spawn(move || http::post(&node, "/v1/cluster/snapshot", &Value::Null))
-                };
-                let taking: Vec<_> = self.nodes.iter().map(take).collect();
-                taking.into_iter().map(|taking| taking.join().unwrap().body()).collect()
-            });
-            taken.iter().all(|one| one["index"] == taken[0]["index"]).then_some(taken)
+            http::snapshots_at_one_index(&nodes)
         });
         let hashes: BTreeSet<String> =
             snapshots.iter().map(|taken| taken["hash"].to_string()).collect();

@@ -277,6 +277,19 @@ pub fn post(address: &str, path: &str, body: &Value) -> Answer {
     ask(address, "POST", path, body.to_string().as_bytes()).unwrap()
 }
 
+/// Takes a snapshot on each node. Returns the responses if all nodes were at the same log index.
+#[must_use]
+pub fn snapshots_at_one_index(nodes: &[String]) -> Option<Vec<Value>> {
+    let take = |node: &str| ask(node, "POST", "/v1/cluster/snapshot", b"null").ok()?.json();
+    // All at once: on a busy disk, a snapshot can take longer than an idle tick.
+    let taken: Vec<Value> = std::thread::scope(|scope| {
+        let taking: Vec<_> = nodes.iter().map(|node| scope.spawn(move || take(node))).collect();
+        taking.into_iter().map(|taking| taking.join().ok()?).collect::<Option<_>>()
+    })?;
+    let first = taken.first()?["index"].as_u64()?;
+    taken.iter().all(|one| one["index"] == first).then_some(taken)
+}
+
 /// Like [`post`], but resends the command, as a client does, while the leader changes. An acquire keeps
 /// its attempt, so a second try can report `resumed`, and a complete `already_complete`.
 ///
