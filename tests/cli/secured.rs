@@ -13,7 +13,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -639,6 +639,13 @@ fn a_start_a_reload_and_the_doctor_refuse_a_certificate_of_another_ca_for_the_sa
             assert!(said.contains(reason) && said.ends_with("exit 2\n"), "{said}");
         }
     }
+
+    // Peers accept a certificate throughout its last second, and a connection made then stays open.
+    let second = || UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let last = second();
+    eventually("the certificate's last second has passed", SOON, || {
+        (second() > last).then_some(())
+    });
 
     // With the expired certificate the node starts, and both sides say why they do not connect.
     machines.run("ssh 10.0.0.1 systemctl restart tenure");
