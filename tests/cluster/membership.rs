@@ -1,7 +1,7 @@
 //! Tests of membership: which nodes may join, lead or come back, and how a node that is behind
 //! catches up.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -750,8 +750,8 @@ async fn a_promotion_whose_caller_hangs_up_is_whole() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_voter_that_is_half_removed_does_not_count_for_a_removal_or_a_transfer() {
+/// Four voters, of which one has crashed. Returns the leader and the two running followers.
+async fn three_of_four() -> (Cluster, [u64; 3]) {
     let mut cluster = steady(Options { nodes: 4, ..Options::default() }).await;
     let leader = cluster.leader().await;
     let [dead, first, second] = cluster.followers().await[..] else { panic!("four nodes") };
@@ -760,11 +760,19 @@ async fn a_voter_that_is_half_removed_does_not_count_for_a_removal_or_a_transfer
         cluster.node(leader).status().role == NodeRole::Leader
     })
     .await;
+    (cluster, [leader, first, second])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_whose_caller_hangs_up_counts_for_the_next_removal_or_transfer() {
+    let (cluster, [leader, first, second]) = three_of_four().await;
     let node = cluster.node(leader);
     let before = *node.state().membership().log_id();
-    // Only the first of the two entries is proposed, as when a caller hangs up.
+    // The entry needs this disk, so it cannot commit before the caller hangs up.
+    cluster.disk(second).stall_log(true);
     let removal = openraft::ChangeMembers::RemoveVoters([first].into());
     assert!(node.raft().change_membership(removal, false).now_or_never().is_none());
+    cluster.disk(second).stall_log(false);
     eventually("the first entry is applied", async || {
         (*node.state().membership().log_id() != before).then_some(())
     })
@@ -773,6 +781,33 @@ async fn a_voter_that_is_half_removed_does_not_count_for_a_removal_or_a_transfer
         .await;
     let refused = cluster.caller(leader).await.change(Change::Transfer { to: first }).await;
     assert!(format!("{refused:?}").contains("is not a voter"), "{refused:?}");
+    write(&cluster, leader, 10).await;
+}
+
+/// A leader of an older release removes a voter in two entries, and may stop after the first.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_that_is_half_removed_does_not_count_for_a_removal_or_a_transfer() {
+    let (mut cluster, [leader, first, second]) = three_of_four().await;
+    let node = cluster.node(leader);
+    let before = node.state().membership();
+    let old: BTreeSet<u64> = before.voter_ids().collect();
+    let new = &old - &[first].into();
+    let nodes: BTreeMap<_, _> = before.nodes().map(|(id, node)| (*id, node.clone())).collect();
+    let joint = openraft::Membership::new(vec![old, new.clone()], nodes).unwrap();
+    node.raft().append_membership(joint, EntryPayload::Blank, []).await.unwrap();
+
+    // The transfer is first, because the leader finishes the change while the removal waits.
+    let refused = cluster.caller(leader).await.change(Change::Transfer { to: first }).await;
+    assert!(format!("{refused:?}").contains("is not a voter"), "{refused:?}");
+    refused_for_now(&cluster, Change::Remove { id: second }, "only 1 of the resulting 2 voters")
+        .await;
+    eventually("the leader finishes the change", async || {
+        let members = node.state().membership();
+        matches!(&members.membership().get_joint_config()[..], [voters] if *voters == new)
+            .then_some(())
+    })
+    .await;
+    cluster.crash(first).await;
     write(&cluster, leader, 10).await;
 }
 
