@@ -303,7 +303,7 @@ impl Members {
         let changed =
             outcome(timeout_at(deadline, self.raft.change_membership(change, false)).await);
         match changed {
-            // A change of voters needs two log entries, and the first may be committed.
+            // A joint change has two log entries, and the first may be committed.
             Err(Undecided::NotProposed) => Err(Undecided::Unknown),
             changed => changed,
         }
