@@ -109,6 +109,23 @@ def test_a_node_that_times_out_with_the_same_leader_is_left(world: World) -> Non
     assert world.client._cluster.route.near.node is None
 
 
+@pytest.mark.parametrize(("leader", "sends"), [("", (1, 1)), ("new:1", (2, 0))])
+def test_after_the_timeout_of_home_only_a_new_leader_earns_it_a_retry(
+    world: World, monkeypatch: pytest.MonkeyPatch, leader: str, sends: tuple[int, int]
+) -> None:
+    """A node that is cut off names no leader, and would hold the retry for as long again."""
+
+    def time_out() -> None:
+        monkeypatch.setattr(clock, "monotonic", lambda: monotonic() + 3)
+        fail()
+
+    world.complete()
+    world.home.fail(UNKNOWN, leader)
+    monotonic, fail = clock.monotonic, world.home.before_completes.pop()
+    world.home.before_completes.append(time_out)
+    assert world.complete() == sends
+
+
 def test_a_request_is_retried_at_home_only_once(world: World) -> None:
     world.complete()
     world.home.fail(UNKNOWN, "new:1")

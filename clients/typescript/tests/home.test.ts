@@ -20,6 +20,8 @@ class World {
   readonly leaders: Record<string, string> = { eu: "old:1", us: "old:1" };
   /** What the next completes at home get, and the leader that home names from then on. */
   readonly failures: [object | "hang", string][] = [];
+  /** Is called before each of those failures. */
+  onFailure: (() => void) | undefined;
   readonly seen: string[] = [];
   readonly client = new Client("us:1,eu:1", {
     fetch: this.#fetch.bind(this),
@@ -43,6 +45,9 @@ class World {
     this.seen.push(request);
     const [failure, leader] = request === "eu/v1/complete" ? (this.failures.shift() ?? []) : [];
     this.leaders[hostname] = leader ?? this.leaders[hostname] ?? "";
+    if (failure !== undefined) {
+      this.onFailure?.();
+    }
     if (failure === "hang") {
       this.leaders["us"] = leader ?? "";
       await once(signal, "abort");
@@ -73,6 +78,21 @@ test("a node that times out with the same leader is left", async () => {
   world.leaders["us"] = "new:1";
   world.failures.push([UNKNOWN, "old:1"]);
   assert.deepEqual([await world.complete(), await world.complete()], ["eu,us", "us"]);
+});
+
+test("after the timeout of home, only a new leader earns it a retry", async (t) => {
+  let skippedMs = 0;
+  const now = performance.now.bind(performance);
+  t.mock.method(performance, "now", () => now() + skippedMs);
+  for (const [leader, sends] of [
+    ["", "eu,us"],
+    ["new:1", "eu,eu"],
+  ] as const) {
+    const world = await atHome();
+    world.onFailure = () => (skippedMs += 3000);
+    world.failures.push([UNKNOWN, leader]);
+    assert.equal(await world.complete(), sends);
+  }
 });
 
 test("a request is retried at home only once", async () => {

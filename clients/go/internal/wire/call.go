@@ -417,9 +417,7 @@ func (d *delivery) judge(t *ticket, r result) (pause time.Duration, isLast bool)
 		// An answer without an outcome comes from a gateway, which may have passed the request on.
 		d.unsettled = d.unsettled || !d.call.IsRead()
 	}
-	// The region's node has given its leader up, and holds a retry for the next one. After its own
-	// timeout, it would name the same leader.
-	if code == "outcome_unknown" && t.to != (Address{}) && r.leader != d.visit.leader && !d.visit.wasRetried {
+	if code == "outcome_unknown" && t.to != (Address{}) && d.visit.hasLostLeader(r.leader) && !d.visit.wasRetried {
 		d.visit.wasRetried = true
 		return 0, false
 	}

@@ -17,6 +17,8 @@ const (
 	relapse = 10 * time.Second
 	// searchGap is the maximum time after a search that has found nothing.
 	searchGap = 10 * time.Second
+	// ownTimeout is just under a node's default request timeout.
+	ownTimeout = 2900 * time.Millisecond
 	// An extend waits for the node for at most this part of its lease, the search included. The
 	// rest must last for a new connection to a far leader.
 	nearPart = 5
@@ -71,6 +73,16 @@ type visit struct {
 	leader     string        // the one that the node had named when the call began
 	cost       time.Duration // how long the call has waited for the node
 	wasRetried bool
+}
+
+// hasLostLeader reports whether an unknown outcome, whose response names this leader, means that the
+// node has given its leader up and holds a retry for the next one. After its own timeout it names the
+// same leader, or none if it is cut off, and a retry would take as long again.
+func (v visit) hasLostLeader(named string) bool {
+	if named == "" {
+		return v.cost < ownTimeout
+	}
+	return named != v.leader
 }
 
 // find returns the node, or the zero Address. It waits only for the first search.

@@ -25,3 +25,18 @@ func TestTheAvoidanceBeginsShortAndDoublesWhileTheNodeKeepsFailing(t *testing.T)
 		}
 	}
 }
+
+func TestANodeThatNamesNoLeaderGetsARetryOnlyBeforeItsOwnTimeout(t *testing.T) {
+	for _, test := range []struct {
+		named     string
+		cost      time.Duration
+		isRetried bool
+	}{
+		{"", 2 * time.Second, true},
+		{"", 3 * time.Second, false},
+		{"new:1", 3 * time.Second, true},
+		{"old:1", 2 * time.Second, false},
+	} {
+		equal(t, visit{leader: "old:1", cost: test.cost}.hasLostLeader(test.named), test.isRetried)
+	}
+}

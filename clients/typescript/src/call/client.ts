@@ -32,6 +32,8 @@ const POLL_MAX_MS = 1000;
  * included. The rest must last for a new connection to a far leader.
  */
 const NEAR_PART = 5;
+/** Just under a node's default request timeout. */
+const OWN_TIMEOUT_MS = 2900;
 
 /**
  * Whether a request may be sent again.
@@ -396,12 +398,15 @@ class Delivery implements Send {
 
   /**
    * Whether the region's node has given its leader up, and holds a retry for the next one. After its
-   * own timeout, it would name the same leader.
+   * own timeout it names the same leader, or none if it is cut off, and a retry would take as long
+   * again.
    */
   #retriesNear(address: Address, answered: Answered): boolean {
+    const { body, leader } = answered;
     const hasLostLeader =
-      answered.body["code"] === "outcome_unknown" && answered.leader !== this.#nearLeader;
+      leader === undefined ? this.#nearCostMs < OWN_TIMEOUT_MS : leader !== this.#nearLeader;
     if (
+      body["code"] !== "outcome_unknown" ||
       !hasLostLeader ||
       this.to === undefined ||
       !this.#mayRetryNear ||

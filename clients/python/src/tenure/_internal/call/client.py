@@ -14,7 +14,7 @@ from tenure import clock
 from tenure._internal.call import handshake
 from tenure._internal.call.http1 import Response
 from tenure._internal.call.liveness import Liveness
-from tenure._internal.call.near import LEASE_PART, PROBE
+from tenure._internal.call.near import LEASE_PART, OWN_TIMEOUT, PROBE
 from tenure._internal.call.rotation import Rotation
 from tenure._internal.call.route import Address, Route
 from tenure._internal.call.steps import Call, Event, Kind, NoAnswer, Pause, Returned, Send
@@ -432,9 +432,11 @@ class _Delivery:
 
     def _has_lost_leader(self, this: _Try, response: Response) -> bool:
         """Whether the region's node has given its leader up, and holds a retry for the next one.
-        After its own timeout, it would name the same leader."""
+        After its own timeout it names the same leader, or none if it is cut off, and a retry would
+        take as long again."""
         named = response.headers.get("x-tenure-leader", "").lower()
-        return this.is_near and self._may_retry_near and named != self._near_leader
+        has_lost = named != self._near_leader if named else self._near_cost < OWN_TIMEOUT
+        return this.is_near and self._may_retry_near and has_lost
 
     def _leave_near(self) -> None:
         """Avoids the region's node, unless it follows a new leader: then the old one has failed."""
