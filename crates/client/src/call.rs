@@ -3,6 +3,7 @@
 pub(crate) mod client;
 pub(crate) mod cluster_time;
 pub(crate) mod config;
+mod connections;
 mod credential;
 mod dial;
 pub(crate) mod error;

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::call::cluster_time::ClusterTime;
 use crate::call::config::{Config, Retry};
+use crate::call::connections::Connections;
 use crate::call::error::{CallError, Obstacle};
 use crate::call::near::{Near, Visit};
 use crate::call::outage::Outage;
@@ -55,6 +56,8 @@ pub struct Client {
     route: Arc<Route>,
     /// None without a region.
     pub(crate) near: Option<Arc<Near>>,
+    /// See [`Client::dormant`].
+    _connections: Option<Arc<Connections>>,
     timeout: Duration,
     trace: Option<TraceParent>,
     reports_causes: bool,
@@ -189,7 +192,7 @@ impl Client {
         let route = Arc::new(Route::new(config, net));
         let clock = clock.unwrap_or_else(|| Arc::new(RealBootTime));
         let time = Arc::<ClusterTime>::default();
-        let near = region.map(|region| Near::new(region, Arc::clone(&route)));
+        let near = region.map(|_| Near::new(Arc::clone(&route)));
         // A connection lives in the runtime that has made it.
         let for_thread = || {
             if !has_thread {
@@ -199,9 +202,14 @@ impl Client {
             let near = near.as_ref().map(|near| near.beside(&route));
             (route, near)
         };
-        let (behind, near_behind) = for_thread();
+        let ((behind, near_behind), heartbeats) = (for_thread(), for_thread());
+        let connections = Connections([
+            (Arc::clone(&route), near.clone()),
+            (Arc::clone(&behind), near_behind.clone()),
+            heartbeats.clone(),
+        ]);
         let lease_manager = LeaseManager::new(
-            for_thread(),
+            heartbeats,
             has_thread,
             Arc::clone(&clock),
             Arc::clone(&time),
@@ -232,6 +240,7 @@ impl Client {
             shared: Arc::new(shared),
             route,
             near,
+            _connections: Some(Arc::new(connections)),
             timeout,
             trace: None,
             reports_causes: false,
@@ -280,6 +289,12 @@ impl Client {
     pub(crate) fn behind(&self) -> Self {
         let Shared { behind, near_behind, .. } = &*self.shared;
         Self { route: Arc::clone(behind), near: near_behind.clone(), ..self.clone() }
+    }
+
+    /// Turns this into a client that can still call, but keeps no connection of a dropped client open
+    /// until then.
+    pub(crate) fn dormant(self) -> Self {
+        Self { _connections: None, ..self }
     }
 
     /// Runs background work, for which [`Client::close`] waits. It runs beside the heartbeats,

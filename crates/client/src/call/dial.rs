@@ -71,6 +71,11 @@ impl Connector {
         !connection.is_closed() && self.credential.is_current(connection.credential())
     }
 
+    /// Whether the node of a connection is in the client's region.
+    pub(super) fn is_home(&self, connection: &Connection) -> bool {
+        connection.region().is_some_and(|region| Some(region) == self.config.region.as_ref())
+    }
+
     /// Dials an RPC or HTTP address.
     pub(super) async fn dial(&self, address: &str) -> Dialled {
         let has_upgraded = self.upgrading.lock().contains(address);

@@ -9,7 +9,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_api::frame::{Ask, Consistency, Reply};
 use tenure_api::{View, ViewState};
-use tenure_state_machine::placement::Region;
 use tenure_state_machine::{Acquire, Replay};
 use tenure_transport::{Budget, Connection, Sender};
 use tokio::sync::{Semaphore, watch};
@@ -25,6 +24,8 @@ const REST_MIN: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(30);
 /// A node that fails within this time of its return has kept failing.
 const RELAPSE: Duration = Duration::from_secs(10);
+/// Just under a node's default request timeout.
+const NODE_TIMEOUT: Duration = Duration::from_millis(2900);
 /// The maximum time after a search that has found nothing.
 const SEARCH_GAP: Duration = Duration::from_secs(10);
 /// Calls wait this long for a search of a new client. A node that needs longer is not near.
@@ -36,7 +37,6 @@ const MAX_LOOKUPS: usize = 128;
 
 #[derive(Debug)]
 pub(crate) struct Near {
-    region: Region,
     route: Arc<Route>,
     state: Mutex<State>,
     lookups: Semaphore,
@@ -85,23 +85,18 @@ impl State {
 }
 
 impl Near {
-    pub(crate) fn new(region: Region, route: Arc<Route>) -> Arc<Self> {
-        Self::sharing(region, route, Arc::default())
+    pub(crate) fn new(route: Arc<Route>) -> Arc<Self> {
+        Self::sharing(route, Arc::default())
     }
 
     /// A copy with its own connection, for a route that [`Route::beside`] has made.
     pub(crate) fn beside(&self, route: &Arc<Route>) -> Arc<Self> {
-        Self::sharing(self.region.clone(), Arc::clone(route), Arc::clone(&self.avoidance))
+        Self::sharing(Arc::clone(route), Arc::clone(&self.avoidance))
     }
 
-    fn sharing(
-        region: Region,
-        route: Arc<Route>,
-        avoidance: Arc<Mutex<Option<Avoidance>>>,
-    ) -> Arc<Self> {
+    fn sharing(route: Arc<Route>, avoidance: Arc<Mutex<Option<Avoidance>>>) -> Arc<Self> {
         let (state, has_searched) = (Mutex::default(), watch::Sender::new(false));
         Arc::new(Self {
-            region,
             route,
             state,
             lookups: Semaphore::new(MAX_LOOKUPS),
@@ -120,7 +115,7 @@ impl Near {
             return None;
         }
         self.search_if_due(now);
-        if !*self.has_searched.borrow() {
+        if avoidance.is_none() && !*self.has_searched.borrow() {
             let until = now + FIRST_SEARCH.min(deadline.saturating_duration_since(now) / 2);
             let mut searched = self.has_searched.subscribe();
             if timeout_at(until, searched.wait_for(|has| *has)).await.is_err() {
@@ -164,7 +159,7 @@ impl Near {
         }
         while let Some(dialled) = dials.join_next().await {
             if let Ok(Ok(connection)) = dialled
-                && connection.region() == Some(&self.region)
+                && self.route.connector.is_home(&connection)
                 && self.may_return_to(&connection).await
             {
                 debug!(address = connection.address(), "calls go to a node of the region");
@@ -181,7 +176,7 @@ impl Near {
 
     /// A node that is still cut off names no leader, and would hold completes.
     async fn may_return_to(&self, connection: &Connection) -> bool {
-        if self.state.lock().gap.is_none() {
+        if self.avoidance.lock().is_none_or(|it| it.returned_at.is_some()) {
             return true;
         }
         let monitor = &self.route.connector.monitor;
@@ -190,19 +185,25 @@ impl Near {
     }
 
     /// After an unknown outcome: whether the node has given its leader up, and holds a retry for the
-    /// next one. After its own timeout, it would name the same leader. It gets one retry per call.
+    /// next one. After its own timeout, it names the same leader, or none if it is cut off. It gets
+    /// one retry per call.
     pub(crate) fn takes_retry(&self, visit: &mut Visit) -> bool {
-        let named = self.named_by(&visit.connection);
-        let latest = named.leader.filter(|_| named.is_current);
-        latest != visit.leader && std::mem::take(&mut visit.may_retry)
+        let is_same = visit.leader.is_some() && self.named_by(&visit.connection).is_current;
+        let is_early = !is_same && visit.cost < NODE_TIMEOUT;
+        (self.has_new_leader(visit) || is_early) && std::mem::take(&mut visit.may_retry)
+    }
+
+    /// A new client cannot tell, because the node had named no leader yet.
+    fn has_new_leader(&self, visit: &Visit) -> bool {
+        visit.leader.is_some() && self.named_by(&visit.connection).leader != visit.leader
     }
 
     /// Leaves a node for a while, after the leader has answered a call that this node could not, or
     /// after it has failed and taken most of a call's time. A failure alone is no reason: in a region
     /// that is cut off, the node still answers duplicates. If it follows a new leader, the old one has
     /// failed, and the node stays.
-    pub(crate) fn leave(&self, Visit { connection, cost, leader, .. }: &Visit) {
-        if self.named_by(connection).leader != *leader {
+    pub(crate) fn leave(&self, visit @ Visit { connection, cost, .. }: &Visit) {
+        if self.has_new_leader(visit) {
             return;
         }
         let mut state = self.state.lock();
@@ -214,6 +215,11 @@ impl Near {
             let rest = rest.clamp(REST_MIN, REST_MAX);
             state.leave(*last.insert(Avoidance { until: now + rest, rest, returned_at: None }));
         }
+    }
+
+    /// Closes the connections once their calls have ended.
+    pub(crate) fn disconnect(&self) {
+        *self.state.lock() = State::default();
     }
 
     /// Whether calls go past the node, to the leader.

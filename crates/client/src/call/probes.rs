@@ -63,6 +63,16 @@ impl Probes {
         Some((endpoint.clone(), open))
     }
 
+    /// Hands over the open connection that has responded last, among those that `suits`.
+    pub(super) fn take(&self, suits: impl Fn(&Connection) -> bool) -> Option<Arc<Connection>> {
+        let mut probed = self.0.lock();
+        let open = probed.values_mut().filter_map(|it| Some((it.connection.upgrade()?, it)));
+        let (connection, probed) =
+            open.filter(|(it, _)| suits(it)).max_by_key(|(it, _)| it.heard_at())?;
+        probed.connection = Weak::new();
+        Some(connection)
+    }
+
     pub(super) async fn ask(self: Arc<Self>, connector: Arc<Connector>, (endpoint, open): Target) {
         let connection = match open {
             Some(open) => open,

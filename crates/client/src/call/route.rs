@@ -57,6 +57,8 @@ struct State {
     following: Option<JoinHandle<()>>,
     /// Another route. The first dial goes to the node that it is connected to.
     beside: Option<Arc<Route>>,
+    /// The last node of the client's region that has failed a call.
+    failed_home: Option<String>,
 }
 
 #[derive(Debug)]
@@ -143,6 +145,9 @@ impl Route {
         if let Some(ended) = ended {
             self.leave(&ended);
         }
+        if let Some(connection) = self.probed_abroad() {
+            return Ok(self.take(connection, None));
+        }
         let began = Instant::now();
         let last = match self.dial_candidates(deadline).await {
             Ok(connection) => return Ok(connection),
@@ -157,6 +162,16 @@ impl Route {
         Err(Obstacle::Dial(error))
     }
 
+    /// After the region's node has failed: a probe's connection to another region, which saves the
+    /// three round trips of a dial.
+    fn probed_abroad(&self) -> Option<Arc<Connection>> {
+        self.lock().failed_home.as_ref()?;
+        let Self { connector, probes, .. } = self;
+        probes.take(|it| {
+            connector.is_usable(it) && !connector.is_home(it) && !connector.monitor.is_lost(it)
+        })
+    }
+
     /// Dials the candidates in turn. A slow dial goes on beside the next, and the first to succeed
     /// wins. If none does, returns the error that says most.
     async fn dial_candidates(
@@ -169,13 +184,16 @@ impl Route {
             [only] => vec![vec![(only.clone(), Some(0)); DIALS_PER_REDIAL]; REDIALS],
             _ => Vec::new(),
         };
-        // The node of a region that is cut off would win every race. And a single endpoint whose
-        // connections are full is slow because it is busy.
+        // A single endpoint whose connections are full is slow because it is busy.
         let is_busy = !redials.is_empty() && self.has_overflowed();
-        let races = self.connector.config.region.is_none() && !is_busy;
+        // Across regions, slow dials are normal. But what has cut the region's node off from the
+        // leader cuts off its clients too.
+        let has_home_failed = self.lock().failed_home.is_some();
+        let races = (self.connector.config.region.is_none() || has_home_failed) && !is_busy;
         let delay = self.connector.monitor.dial_delay(deadline);
         let (mut dials, mut is_slow) = (FuturesUnordered::new(), false);
         let mut last: Option<Arc<DialError>> = None;
+        let mut home = None;
         loop {
             let next = match candidates.next() {
                 Some(candidate) => vec![candidate],
@@ -194,7 +212,13 @@ impl Route {
             is_slow = ended.is_none();
             match ended {
                 None => {}
-                Some(None) => return Err(last),
+                Some(None) => return home.map(|home| self.take(home, None)).ok_or(last),
+                // A node of the region would win every race, even if it is cut off.
+                Some(Some((Ok(connection), ..)))
+                    if !dials.is_empty() && self.connector.is_home(&connection) =>
+                {
+                    home = Some(connection);
+                }
                 Some(Some((Ok(connection), address, endpoint))) => {
                     // If the endpoint has named another address, `trying` has moved on already: the
                     // next round begins with another endpoint.
@@ -250,8 +274,8 @@ impl Route {
     }
 
     /// The addresses to dial, best first: the node of a connection that is only full, a leader that
-    /// a node has named, the node of the route beside this one, and then all endpoints in turn.
-    /// Endpoints come with their index.
+    /// a node has named, the node of the route beside this one, and then all endpoints in turn. A
+    /// node of the region that has failed is last. Endpoints come with their index.
     fn candidates(&self) -> Vec<(String, Option<usize>)> {
         let mut state = self.lock();
         let full = state.current.as_ref().filter(|c| !c.is_closed()).map(|c| c.address().into());
@@ -267,6 +291,8 @@ impl Route {
         let named = Vec::from_iter(full.into_iter().chain(leader).chain(beside));
         // A second dial to a silent node would only delay the other endpoints.
         let turns = turns.filter(|(address, _)| endpoints.len() == 1 || !named.contains(address));
+        let mut turns = Vec::from_iter(turns);
+        turns.sort_by_key(|(address, _)| state.failed_home.as_ref() == Some(address));
         named.iter().map(|address| (address.clone(), None)).chain(turns).collect()
     }
 
@@ -289,23 +315,31 @@ impl Route {
     }
 
     /// As [`Route::leave`], for a node that is silent or has been replaced as the leader. The next
-    /// call goes to the address that has shown this.
+    /// call goes to the address that has shown this, unless the region's node has failed there.
     pub(super) fn move_on(&self, connection: &Arc<Connection>) {
         self.leave(connection);
         let responsive = self.connector.monitor.responsive();
         let mut state = self.lock();
         if state.current.is_none() {
-            state.leader = responsive;
+            state.leader = responsive.filter(|it| state.failed_home.as_ref() != Some(it));
         }
     }
 
-    /// Sends the next call elsewhere, after a node has failed on a connection that is not the route's.
+    /// Sends the next call elsewhere, after the region's node has failed on its own connection.
     pub(crate) fn avoid(&self, address: &str) {
         let mut state = self.lock();
         state.current.take_if(|current| current.address() == address);
         if state.current.is_none() {
             self.pass_over(&mut state, address);
         }
+        state.failed_home = Some(address.to_owned());
+    }
+
+    /// Closes the connection once its calls have ended. The next call dials again.
+    pub(crate) fn disconnect(&self) {
+        let mut state = self.lock();
+        state.following.take().inspect(JoinHandle::abort);
+        state.current = None;
     }
 
     fn pass_over(&self, state: &mut State, address: &str) {

@@ -92,8 +92,9 @@ impl Withdrawal {
             // After a refusal, as by an older cluster, the lease expires.
             if self.send(Some(ticket)).await {
                 // A delayed request may arrive after the withdrawal. `close` does not wait for this.
+                let repeat = Self { client: self.client.dormant(), ..self };
                 sleep_until(expired_at).await;
-                self.send(None).await;
+                repeat.send(None).await;
             }
         });
     }

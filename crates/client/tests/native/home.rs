@@ -38,6 +38,12 @@ struct World {
 
 impl World {
     async fn at_home() -> Self {
+        let world = Self::with_new_client();
+        assert_eq!(world.release().await, [HOME]);
+        world
+    }
+
+    fn with_new_client() -> Self {
         let state = State { leaders: [OLD; 3], failures: VecDeque::new(), commands: Vec::new() };
         let (net, state) = (Memory::default(), Arc::new(Mutex::new(state)));
         for (id, name) in [(ABROAD, "us"), (HOME, "eu")] {
@@ -49,9 +55,7 @@ impl World {
         }
         let builder = Client::builder().endpoints(["us", "eu"]).dialler(Arc::new(net)).region("eu");
         let client = builder.clock(Arc::new(ManualBootTime::default())).build().unwrap();
-        let world = Self { state, client };
-        assert_eq!(world.release().await, [HOME]);
-        world
+        Self { state, client }
     }
 
     fn fail(&self, refusal: Option<Refusal>, leader: Option<u64>) {
@@ -115,6 +119,18 @@ async fn an_unknown_outcome_after_a_leader_change_is_retried_at_home_once() {
     let world = World::at_home().await;
     [NEW, Some(10)].into_iter().for_each(|it| world.fail(Some(Refusal::OutcomeUnknown), it));
     assert_eq!(world.release().await, [HOME, HOME, ABROAD]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_client_retries_at_home_and_leaves_it_like_any_other() {
+    let world = World::with_new_client();
+    world.fail(Some(Refusal::OutcomeUnknown), None);
+    assert_eq!(world.release().await, [HOME, HOME]);
+
+    let world = World::with_new_client();
+    world.fail(Some(Refusal::NoLeader), OLD);
+    assert_eq!(world.release().await, [HOME, ABROAD]);
+    assert_eq!(world.release().await, [ABROAD]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@
 mod blocked;
 mod calls;
 mod consume;
+mod cut_link;
 mod earlier_names;
 mod early;
 mod endings;

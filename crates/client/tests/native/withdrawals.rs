@@ -53,6 +53,22 @@ async fn a_closed_waiter_is_withdrawn_at_once_and_again_when_its_request_has_exp
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_withdrawal_that_will_be_repeated_keeps_only_a_living_client_connected() {
+    for is_dropped in [true, false] {
+        let (mut node, client) = start();
+        let request = tokio::select! {
+            locked = client.lock("s", "k").run(async |_| Ok::<_, ()>(())) => panic!("{locked:?}"),
+            (request, _line) = node.request() => request,
+        };
+        client.close().await;
+        assert_eq!(withdrawal(&mut node).await, Some(attempt(&request)));
+        let _client = (!is_dropped).then_some(client);
+        assert_eq!(timeout(10 * SECOND, node.hangup()).await.is_ok(), is_dropped);
+        assert_eq!(withdrawal(&mut node).await, Some(attempt(&request)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_waiter_that_was_refused_is_not_withdrawn() {
     let (mut node, client) = start();
     let refuse = async {

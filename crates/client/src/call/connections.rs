@@ -1,0 +1,20 @@
+//! Closes a client's connections when it is dropped.
+
+use std::sync::Arc;
+
+use crate::call::near::Near;
+use crate::call::route::Route;
+
+/// The routes of calls, of background work and of heartbeats. A withdrawal that will be repeated
+/// keeps the routes alive for over a minute, which should not keep their sockets open.
+#[derive(Debug)]
+pub(super) struct Connections(pub(super) [(Arc<Route>, Option<Arc<Near>>); 3]);
+
+impl Drop for Connections {
+    fn drop(&mut self) {
+        for (route, near) in &self.0 {
+            route.disconnect();
+            near.iter().for_each(|near| near.disconnect());
+        }
+    }
+}
