@@ -168,6 +168,7 @@ impl Near {
                 }
                 let mut state = self.state.lock();
                 (state.current, state.left, state.gap) = (Some(connection), None, None);
+                state.rests_until = Some(Instant::now() + REST_MIN);
                 break;
             }
         }

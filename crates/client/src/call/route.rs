@@ -310,6 +310,7 @@ impl Route {
         let mut state = self.lock();
         if state.current.as_ref().is_some_and(|current| Arc::ptr_eq(current, connection)) {
             state.current = None;
+            state.full.clear();
             self.pass_over(&mut state, connection.address());
         }
     }
@@ -330,8 +331,9 @@ impl Route {
         let mut state = self.lock();
         state.current.take_if(|current| current.address() == address);
         if state.current.is_none() {
-            self.pass_over(&mut state, address);
+            state.full.clear();
         }
+        self.pass_over(&mut state, address);
         state.failed_home = Some(address.to_owned());
     }
 
@@ -343,7 +345,6 @@ impl Route {
     }
 
     fn pass_over(&self, state: &mut State, address: &str) {
-        state.full.clear();
         let endpoints = self.endpoints();
         if endpoints.get(state.next).is_some_and(|next| next == address) {
             state.next = state.next.wrapping_add(1) % endpoints.len();

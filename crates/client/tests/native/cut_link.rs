@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use tenure_api::frame::{Ask, Decided, Reply, ServerFrame};
 use tenure_api::handshake::Welcome;
 use tenure_api::{NodeAddress, Refusal};
-use tenure_client::{Client, Dialler, ManualBootTime};
+use tenure_client::{Client, Dialler, ManualBootTime, new_acquire};
 use tenure_state_machine::{Answer, Command, Complete, Completion, Name, Release, Token};
 use tenure_transport::{Dialling, Memory};
 use tokio::time::{Instant, sleep};
 
 use crate::lease::SECOND;
-use crate::node::{AT, CLUSTER, PlayedNode, Seen, welcome};
+use crate::node::{AT, CLUSTER, PlayedNode, Seen, acquired, welcome};
 
 const ROUND_TRIP: Duration = Duration::from_millis(150);
 const ORDERS: [[&str; 3]; 4] =
@@ -82,6 +82,7 @@ impl World {
                             let done = Completion { token: *token, completed_ms: 1, expires_ms: 2 };
                             (ROUND_TRIP, decided(Answer::Completed(done)))
                         }
+                        (Command::Acquire(_), false) => (ROUND_TRIP, decided(acquired(1))),
                         (_, false) => (ROUND_TRIP, decided(Answer::Released)),
                     }
                 }
@@ -123,6 +124,20 @@ async fn a_complete_waits_for_a_node_that_is_cut_off_only_once() {
         client.complete(complete).await.unwrap();
         assert_eq!(world.sends_to("ap"), 1, "{endpoints:?}: {:?}", world.commands);
         assert!(began.elapsed() < 11 * SECOND / 2, "{endpoints:?}: {:?}", began.elapsed());
+    }
+}
+
+/// A low-level acquire causes no probes, so no connection to eu is open.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_has_just_timed_out_is_not_dialled_first() {
+    for endpoints in ORDERS {
+        let (world, client) = World::start(endpoints);
+        release(&client).await;
+        sleep(SECOND).await;
+        world.is_cut.store(true, Ordering::Relaxed);
+        let (acquire, began) = (new_acquire(Name::new("s", "k").unwrap()), Instant::now());
+        client.acquire(acquire, Duration::ZERO).await.unwrap();
+        assert!(began.elapsed() < 5 * SECOND, "{endpoints:?}: {:?}", began.elapsed());
     }
 }
 

@@ -13,7 +13,7 @@ use tenure_transport::Memory;
 use tokio::time::{Instant, sleep};
 
 use crate::lease::SECOND;
-use crate::node::{AT, CLUSTER, PlayedNode, Seen, welcome};
+use crate::node::{AT, CLUSTER, Line, PlayedNode, Seen, welcome};
 
 const ABROAD: u64 = 1;
 const HOME: u64 = 2;
@@ -29,6 +29,8 @@ struct State {
     failures: VecDeque<(Option<Refusal>, Option<u64>)>,
     /// The node of each command that has arrived.
     commands: Vec<u64>,
+    /// The connection of the last command.
+    line: Option<Line>,
 }
 
 struct World {
@@ -44,7 +46,12 @@ impl World {
     }
 
     fn with_new_client() -> Self {
-        let state = State { leaders: [OLD; 3], failures: VecDeque::new(), commands: Vec::new() };
+        let state = State {
+            leaders: [OLD; 3],
+            failures: VecDeque::new(),
+            commands: Vec::new(),
+            line: None,
+        };
         let (net, state) = (Memory::default(), Arc::new(Mutex::new(state)));
         for (id, name) in [(ABROAD, "us"), (HOME, "eu")] {
             let mut accepted = welcome(CLUSTER, id);
@@ -92,6 +99,7 @@ async fn serve(state: Arc<Mutex<State>>, id: u64, mut node: PlayedNode) {
             reply = Err(Refusal::InvalidArgument { field: None, reason: "empty".to_owned() });
         } else {
             state.commands.push(id);
+            state.line = Some(line.clone());
             match (id == HOME).then(|| state.failures.pop_front()).flatten() {
                 Some((Some(refusal), leader)) => {
                     (reply, state.leaders[place]) = (Err(refusal), leader)
@@ -162,6 +170,14 @@ async fn a_node_that_is_cut_off_is_used_again_once_it_names_a_leader() {
     }
     world.state.lock().leaders[2] = OLD;
     assert!(world.seconds_abroad().await <= 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_ends_soon_after_the_search_costs_a_second_abroad() {
+    let world = World::at_home().await;
+    world.state.lock().line.take().unwrap().hang_up();
+    sleep(SECOND / 10).await;
+    assert_eq!(world.seconds_abroad().await, 1);
 }
 
 #[tokio::test(start_paused = true)]
