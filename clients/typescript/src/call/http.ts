@@ -167,7 +167,27 @@ export class Http {
     const isLong = waits || budgetMs > (this.#settings.silenceMs ?? SILENCE_MS);
     const flight = this.#exchange(watch, request, isLong);
     this.#monitor.add(watch);
+    if (!watch.isSent) {
+      this.#limitDial(watch, flight);
+    }
     return flight;
+  }
+
+  /**
+   * A client with a region leaves no slow dial, so a leader that is out of its reach would cost the
+   * whole send timeout. Other dials go on, so that one gets to finish if all are slow.
+   */
+  #limitDial(watch: Watch, flight: Flight<unknown>): void {
+    const { dialTimeoutMs, hasRegion } = this.#settings;
+    const hasAlternative = !watch.isHome && this.#route.endpoints().length > 1;
+    if (hasRegion === true && hasAlternative && this.#monitor.rules.leads(watch)) {
+      const timer = inBackground(() => {
+        if (!watch.isSent) {
+          flight.cancel(new Error(LATE.why));
+        }
+      }, dialTimeoutMs);
+      void flight.answer.then(timer.cancel.bind(timer));
+    }
   }
 
   #exchange(watch: Watch, request: Request, isLong: boolean): Flight<Answered | Failed> {

@@ -159,7 +159,7 @@ export class Overdue {
 
   /** Whether a new connection may lead to a frozen node, and so must respond before it gets a command. */
   distrusts(address: Address, now: number): boolean {
-    return now - this.#incidentAt < DISTRUST_MS && !this.#leads({ address, ip: "" });
+    return now - this.#incidentAt < DISTRUST_MS && !this.leads({ address, ip: "" });
   }
 
   /** Notes that a node which had responded must show its cluster again, because a request failed. */
@@ -255,6 +255,13 @@ export class Overdue {
     }
   }
 
+  /** Whether the latest response has named this peer as the leader. */
+  leads({ address, ip }: Peer): boolean {
+    const { host, port } = hostAndPort(address);
+    const nameOf = (name: string) => `${name.includes(":") ? `[${name}]` : name}:${String(port)}`;
+    return this.#leader === nameOf(host) || this.#leader === nameOf(ip);
+  }
+
   #lookAtDial(request: Progress, now: number): [Verdict, number] {
     // The region's node responds first even if it is cut off, and other nodes are far away.
     if (this.hasRegion) {
@@ -267,7 +274,7 @@ export class Overdue {
       return ["stay", Math.min(leftMs, LOOK_MS)];
     }
     this.demote(request, now);
-    if (this.#respondedTo <= request.since || this.#leads(request)) {
+    if (this.#respondedTo <= request.since || this.leads(request)) {
       return ["inquire", LOOK_MS];
     }
     // If all dials have become slower, one must get to finish.
@@ -284,7 +291,7 @@ export class Overdue {
     const isUnproven =
       idleMs < Infinity ? since - idleMs < changedAt : since - changedAt < DISTRUST_MS;
     const isDropped = since >= this.#droppedAt && this.#droppedAt >= changedAt;
-    return since < changedAt || (isUnproven && !isDropped && !this.#leads(request));
+    return since < changedAt || (isUnproven && !isDropped && !this.leads(request));
   }
 
   /**
@@ -297,7 +304,7 @@ export class Overdue {
       suspect.firstProbeAt = Infinity;
     }
     const overAt = suspect.firstProbeAt + Math.max(ALLOWANCE_MS, this.#twoSetupsMs(request));
-    return this.#respondedTo > Math.max(request.since, overAt) && !this.#leads(request);
+    return this.#respondedTo > Math.max(request.since, overAt) && !this.leads(request);
   }
 
   #startProbe(peer: Peer, pauseMs: number, now: number): boolean {
@@ -341,12 +348,6 @@ export class Overdue {
     }
     [suspect.overdueAt, suspect.isDemoted] = [now, true];
     return suspect;
-  }
-
-  #leads({ address, ip }: Peer): boolean {
-    const { host, port } = hostAndPort(address);
-    const nameOf = (name: string) => `${name.includes(":") ? `[${name}]` : name}:${String(port)}`;
-    return this.#leader === nameOf(host) || this.#leader === nameOf(ip);
   }
 
   #twoSetupsMs({ address }: Peer): number {
