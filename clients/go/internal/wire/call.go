@@ -484,6 +484,9 @@ func (d *delivery) obstacle() string {
 func (d *delivery) retryElsewhere(node Address) time.Duration {
 	d.isRetry, d.hasLeft = true, true
 	d.route.leave(node, shunFailed)
+	if node == d.visit.node {
+		d.avoidUnheard(d.visit.began)
+	}
 	return d.backOff(defaults.PauseMax)
 }
 

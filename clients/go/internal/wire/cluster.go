@@ -83,7 +83,7 @@ func New(settings Settings) *Cluster {
 	c := &Cluster{Settings: settings, lookUpIPs: lookUpIPs}
 	c.monitor.cluster, c.monitor.rules = c, newOverdue(settings.Region != "")
 	c.queuePlaces, c.turns.places = make(chan struct{}, queueConnections), make(chan struct{}, turnConnections)
-	c.probes.named = map[Address]string{}
+	c.probes.named = map[Address]naming{}
 	c.probes.latest, c.probes.heardAt = map[Address]*probe{}, map[Address]time.Duration{}
 	c.route = &route{
 		followsLeader: settings.FollowsLeader,
@@ -206,7 +206,7 @@ func (c *Cluster) read(node Address, response *http.Response) (result, error) {
 		r.isOutdated = response.Request.Header.Get("Authorization") != bearer+c.Credential.Reload()
 	}
 	r.leader = response.Header.Get("X-Tenure-Leader")
-	c.probes.noteLeader(node, r.leader)
+	c.probes.noteLeader(node, r)
 	c.route.heard(node, r.leader)
 	return r, nil
 }

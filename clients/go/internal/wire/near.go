@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"tenure/internal/clock"
 )
 
 const (
@@ -71,6 +73,7 @@ func (a *avoidance) leave(cost time.Duration, now time.Time) {
 type visit struct {
 	node       Address
 	leader     string        // the one that the node had named when the call began
+	began      time.Duration // on [clock.Now]
 	cost       time.Duration // how long the call has waited for the node
 	wasRetried bool
 }
@@ -103,7 +106,7 @@ func (n *near) find(ctx context.Context, timeout time.Duration) (found visit, is
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return visit{node: n.node, leader: n.leader}, n.isStalled
+	return visit{node: n.node, leader: n.leader, began: clock.Now()}, n.isStalled
 }
 
 // named notes the leader that a response of any node has named.

@@ -3,6 +3,7 @@ package wire
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -57,14 +58,20 @@ type probes struct {
 	mu      sync.Mutex
 	latest  map[Address]*probe
 	heardAt map[Address]time.Duration // when a probe was last answered
-	named   map[Address]string        // the leader that each node has last named
+	named   map[Address]naming
 }
 
-func (p *probes) noteLeader(node Address, leader string) {
-	if leader != "" {
+// A naming is a node's latest response that has named a leader.
+type naming struct {
+	leader, region string
+	at             time.Duration
+}
+
+func (p *probes) noteLeader(node Address, r result) {
+	if r.leader != "" {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.named[node] = leader
+		p.named[node] = naming{r.leader, r.region, clock.Now()}
 	}
 }
 
@@ -72,7 +79,7 @@ func (p *probes) noteLeader(node Address, leader string) {
 func (p *probes) isNewLeader(leader string, silent Address) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return leader != "" && leader != silent.HostPort && leader != p.named[silent]
+	return leader != "" && leader != silent.HostPort && leader != p.named[silent].leader
 }
 
 // sharedProbe returns the node's probe of this second.
@@ -142,6 +149,23 @@ func (c *Cluster) avoidSilent(ctx context.Context) {
 	}
 	if other := c.findOther(ctx, node, func(result) bool { return true }); other != (Address{}) && !p.isAnswered() {
 		c.route.prefer(other, node)
+	}
+}
+
+// avoidUnheard is for a call that has failed at the region's node. The cause may be a lost link to the
+// leader, which this client cannot reach either. So if the next node has not responded since the call
+// began, and a node in another region has, the route turns to that one. A wrong guess costs a hop.
+func (c *Cluster) avoidUnheard(began time.Duration) {
+	next, others := c.route.pick(), c.route.all()
+	c.probes.mu.Lock()
+	isHeard := c.probes.named[next].at > began
+	others = slices.DeleteFunc(others, func(node Address) bool {
+		last := c.probes.named[node]
+		return last.at <= began || last.region == c.Region
+	})
+	c.probes.mu.Unlock()
+	if !isHeard && len(others) > 0 {
+		c.route.prefer(others[0], next)
 	}
 }
 
