@@ -20,6 +20,7 @@ func main() {
 		log.Fatal(err)
 	}
 	defer client.Close()
+	// With AutoCommitMarks, a record that is only fetched is not committed.
 	kafka, err := kgo.NewClient(kgo.SeedBrokers("localhost:9092"), kgo.ConsumerGroup("packers"), kgo.ConsumeTopics("orders"), kgo.AutoCommitMarks())
 	if err != nil {
 		log.Fatal(err)

@@ -33,6 +33,7 @@ async def main():
         streams = connection.jetstream()
         subscription = await streams.pull_subscribe("orders", "packers")
         info = await subscription.consumer_info()
+        # pull_subscribe never updates an existing consumer.
         await streams.add_consumer(info.stream_name, info.config, ack_wait=60, max_deliver=3)
         while not stopping.is_set():
             with contextlib.suppress(asyncio.TimeoutError):
