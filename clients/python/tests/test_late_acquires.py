@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster import wait_for
-from scripted import ACQUIRED, AT, IN_PROGRESS, LOST, Node, respond
+from scripted import ACQUIRED, AT, COMPLETED, IN_PROGRESS, LOST, Node, respond
 from served import HttpPort, served
 from tenure import Client, clock
 from tenure._internal.call.steps import Event
@@ -34,6 +34,20 @@ def test_an_attempt_in_doubt_is_withdrawn_if_its_result_may_expire_first(
     node.answers["/v1/acquire"] = lambda: next(acquires)
     with node.client() as client:
         client.once("mail", "1", bool, ttl=ttl, attempt=attempt)
+    assert node.count("/v1/withdraw") == withdrawals
+
+
+@pytest.mark.parametrize(("first_ttl", "ttl", "withdrawals"), [(0.5, None, 1), (60, 0.5, 0)])
+def test_the_ttl_of_an_earlier_complete_decides_on_the_withdrawal(
+    first_ttl: float, ttl: float | None, withdrawals: int
+) -> None:
+    node, now_ms = Node(), AT["now_ms"]
+    acquires: Iterator[Event] = chain([LOST], repeat(respond(200, ACQUIRED)))
+    node.answers["/v1/acquire"] = lambda: next(acquires)
+    earlier = {**COMPLETED, "completed_ms": now_ms, "expires_ms": now_ms + int(first_ttl * 1000)}
+    node.answers["/v1/complete"] = lambda: respond(200, earlier)
+    with node.client() as client:
+        client.once("mail", "1", bool, ttl=ttl)
     assert node.count("/v1/withdraw") == withdrawals
 
 

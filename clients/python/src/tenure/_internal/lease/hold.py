@@ -10,6 +10,7 @@ import logging
 import math
 import os
 from collections.abc import MutableMapping
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Callable, Protocol
 
@@ -137,6 +138,13 @@ def _wait_while(condition: Callable[[], bool], seconds: float) -> Call[float]:
         yield Pause(min(0.02, 0.0005 + waited / 4))
         waited = clock.monotonic() - began
     return waited
+
+
+def _as_stored(command: Complete, completed: Completed) -> Complete:
+    """A repeated complete changes nothing, so a live record has the TTL of the first one."""
+    if completed.already_complete and completed.expires_ms > completed.at.now_ms:
+        return replace(command, ttl=(completed.expires_ms - completed.completed_ms) / 1000)
+    return command
 
 
 def _may_refuse_ttl(command: Last | None, refusal: object) -> bool:
@@ -445,7 +453,7 @@ class Holding:
         is_news = not self.is_recorded
         self._apply(Step.RECORDED)
         if self._after_ending is not None:
-            self._after_ending(command)
+            self._after_ending(_as_stored(command, completed))
         self.stop()
         if is_news:
             self.cluster.happened("ran", self.scope)
