@@ -99,6 +99,7 @@ test("a request is retried at home only once", async () => {
   const world = await atHome();
   world.failures.push([UNKNOWN, "new:1"], [UNKNOWN, "newer:1"]);
   assert.equal(await world.complete(), "eu,eu,us");
+  assert.equal(await world.complete(), "eu", "home follows a new leader, so it has not failed");
 });
 
 test("a request that hangs after a leader change is resent, but home stays home", async () => {
