@@ -31,6 +31,9 @@ final class Delivery {
    */
   private static final int NEAR_PART = 5;
 
+  /** Just under a node's default request timeout of 3 seconds. */
+  private static final long NEAR_TIMED_OUT = 2900 * Time.MS;
+
   /** Codes that the rules of a record decide. They are answers. */
   private static final Set<String> DECIDED =
       Set.of("in_progress", "too_late", "lease_lost", "fingerprint_mismatch", "absent");
@@ -275,15 +278,19 @@ final class Delivery {
 
   /**
    * Whether the region's node has given its leader up, and holds a retry for the next one. After
-   * its own timeout, it would name the same leader.
+   * its own timeout, it names the same leader, or none if it is cut off.
    */
+  static boolean hasGivenLeaderUp(String before, String named, long cost) {
+    return named.isEmpty() ? cost < NEAR_TIMED_OUT : !named.equals(before);
+  }
+
   private boolean retriesNear(Address from, Answered answer) {
     boolean isUnknown = answer.code().equals("outcome_unknown");
     if (near == null
         || isRetry
         || !mayRetryNear
         || !isUnknown
-        || answer.leader().equals(nearLeader)) {
+        || !hasGivenLeaderUp(nearLeader, answer.leader(), nearCost)) {
       return false;
     }
     mayRetryNear = false;
