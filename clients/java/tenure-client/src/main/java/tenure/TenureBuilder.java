@@ -113,8 +113,8 @@ public final class TenureBuilder {
 
   /**
    * Sets the connection timeout: how long a node may take to accept a connection and report its
-   * cluster ID. The default is 1 second. For a minute after a leader change, a client without a
-   * region allows four times as long for that report.
+   * cluster ID. The default is 1 second. A client without a region allows four times as long for a
+   * minute after a leader change, and while responses are slow.
    */
   public TenureBuilder dialTimeout(Duration dialTimeout) {
     this.dialTimeout = positive("dialTimeout", dialTimeout);

@@ -93,6 +93,23 @@ class LeaderChangeTest {
   }
 
   @Test
+  void aSlowDialFinishesAfterATransferThatDroppedNoConnection() throws IOException {
+    elect("new:1");
+    tenure.release(NAME, 7);
+    relay.closeConnections();
+    relay.responseDelayMs = SLOWER_THAN_A_DIAL_MS;
+    assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
+  }
+
+  @Test
+  void aSlowDialFinishesAfterASlowResponse() throws IOException {
+    relay.responseDelayMs = SLOWER_THAN_A_DIAL_MS;
+    tenure.release(NAME, 7);
+    relay.closeConnections();
+    assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
+  }
+
+  @Test
   void aCallGetsPastManyFrozenConnections() throws InterruptedException {
     electDuringARequest("new:1");
     waitTogether(() -> {});
@@ -111,7 +128,8 @@ class LeaderChangeTest {
       waitTogether(() -> seen.addAll(selectors()));
     }
     seen.removeAll(earlier);
-    assertThat(seen.size()).isLessThanOrEqualTo(WAITERS + CHANGES);
+    // A redial before the first drop may add one.
+    assertThat(seen.size()).isLessThanOrEqualTo(WAITERS + CHANGES + 1);
   }
 
   /** The request is overtaken and resent, so the client drops its idle connections. */

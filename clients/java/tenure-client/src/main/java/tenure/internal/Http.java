@@ -214,9 +214,12 @@ final class Http {
     if (to.exclusive() != null) {
       return to.exclusive().send(built, HttpResponse.BodyHandlers.ofByteArray());
     }
-    HttpClient client = clients.borrow(to.address());
+    Address address = to.address();
+    HttpClient client = clients.borrowToSend(address, address.tls() && overdue.isRedial(address));
     try {
-      return client.send(built, HttpResponse.BodyHandlers.ofByteArray());
+      var response = client.send(built, HttpResponse.BodyHandlers.ofByteArray());
+      clients.responded(client, address);
+      return response;
     } finally {
       clients.release(client);
     }

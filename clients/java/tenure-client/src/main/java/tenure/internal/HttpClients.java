@@ -33,6 +33,12 @@ final class HttpClients {
   private SSLContext tls;
   private HttpClient shared;
 
+  /** How many idle connections the shared client has to each address, at most. */
+  private final Map<Address, Integer> idle = new HashMap<>();
+
+  /** Makes redials beside the shared client, whose replacement would drop working connections. */
+  private HttpClient patient;
+
   /** For each host name, the client that reaches it at its other IP addresses. */
   private final Map<String, HttpClient> fallbacks = new HashMap<>();
 
@@ -76,9 +82,38 @@ final class HttpClients {
     }
   }
 
+  /**
+   * As {@link #borrow}, to send a request. A redial gets more time than the shared client allows,
+   * but only if that has no idle connection, which is faster than any dial.
+   */
+  HttpClient borrowToSend(Address address, boolean isRedial) {
+    HttpClient client = borrow(address);
+    synchronized (this) {
+      if (client != shared) {
+        return client;
+      }
+      if (idle.getOrDefault(address, 0) > 0) {
+        idle.merge(address, -1, Integer::sum);
+      } else if (isRedial && dialTimeouts < settings.redialTimeouts()) {
+        release(client);
+        patient = patient == null ? build(settings.redialTimeouts()) : patient;
+        borrowers.merge(patient, 1, Integer::sum);
+        return patient;
+      }
+      return client;
+    }
+  }
+
+  /** A response has left its connection idle. */
+  synchronized void responded(HttpClient client, Address address) {
+    if (client == shared) {
+      idle.merge(address, 1, Integer::sum);
+    }
+  }
+
   synchronized void release(HttpClient client) {
     borrowers.computeIfPresent(client, (same, count) -> count == 1 ? null : count - 1);
-    if (client != shared && !fallbacks.containsValue(client)) {
+    if (client != shared && client != patient && !fallbacks.containsValue(client)) {
       closeUnlessBorrowed(client);
     }
   }
@@ -92,7 +127,7 @@ final class HttpClients {
       return fallbacks.computeIfAbsent(address.asciiHost(), this::buildFallback);
     }
     if (shared == null) {
-      shared = build();
+      shared = build(dialTimeouts);
     }
     return shared;
   }
@@ -110,7 +145,7 @@ final class HttpClients {
     HttpClient doubted = take(Use.DOUBTED);
     HttpClient client = doubted == null ? take(Use.UNCONNECTED) : doubted;
     if (client == null && exclusive.size() < MAX_EXCLUSIVE) {
-      client = build();
+      client = build(settings.redialTimeouts());
       exclusive.put(client, Use.BUSY);
     }
     return client;
@@ -152,22 +187,23 @@ final class HttpClients {
     exclusive.clear();
   }
 
-  private HttpClient.Builder builder() {
-    long timeout = Time.nanos(settings.dialTimeout().multipliedBy(dialTimeouts));
+  private HttpClient.Builder builder(int timeouts) {
+    long timeout = Time.nanos(settings.dialTimeout().multipliedBy(timeouts));
     return HttpClient.newBuilder()
         .executor(threads::send)
         .version(HttpClient.Version.HTTP_1_1)
         .connectTimeout(Duration.ofNanos(Math.max(1, timeout)));
   }
 
-  private HttpClient build() {
-    return (tls == null ? builder() : builder().sslContext(tls)).build();
+  private HttpClient build(int timeouts) {
+    HttpClient.Builder builder = builder(timeouts);
+    return (tls == null ? builder : builder.sslContext(tls)).build();
   }
 
   private HttpClient buildFallback(String name) {
     try {
       SSLContext named = new NamedTls(tls == null ? SSLContext.getDefault() : tls, name);
-      return builder()
+      return builder(dialTimeouts)
           .proxy(HttpClient.Builder.NO_PROXY)
           .sslContext(named)
           .sslParameters(named.getDefaultSSLParameters())
@@ -192,10 +228,10 @@ final class HttpClients {
 
   private void dropShared() {
     List<HttpClient> dropped = new ArrayList<>(fallbacks.values());
-    if (shared != null) {
-      dropped.add(shared);
-    }
+    Stream.of(shared, patient).filter(Objects::nonNull).forEach(dropped::add);
     shared = null;
+    patient = null;
+    idle.clear();
     fallbacks.clear();
     dropped.forEach(this::closeUnlessBorrowed);
   }

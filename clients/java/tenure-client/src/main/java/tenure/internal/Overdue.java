@@ -286,9 +286,12 @@ final class Overdue {
     return now - Math.max(droppedAt, peer(address).leftAt) < DOUBT;
   }
 
-  /** Whether the client may need a new connection in place of one that has worked, but slowly. */
+  /**
+   * Whether the client may need a new connection beside or in place of one that has worked, but
+   * slowly. A slow response counts, because the news of a leader change is as slow.
+   */
   boolean isRedial(Address address, long now) {
-    return now - changedAt < DOUBT || isInDoubt(address, now);
+    return delay == MAX_DELAY || now - changedAt < DOUBT || isInDoubt(address, now);
   }
 
   private Peer peer(Address address) {
