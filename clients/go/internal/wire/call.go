@@ -485,7 +485,7 @@ func (d *delivery) retryElsewhere(node Address) time.Duration {
 	d.isRetry, d.hasLeft = true, true
 	d.route.leave(node, shunFailed)
 	if node == d.visit.node {
-		d.avoidUnheard(d.visit.began)
+		d.avoidUnheard(d.visit)
 	}
 	return d.backOff(defaults.PauseMax)
 }

@@ -155,13 +155,13 @@ func (c *Cluster) avoidSilent(ctx context.Context) {
 // avoidUnheard is for a call that has failed at the region's node. The cause may be a lost link to the
 // leader, which this client cannot reach either. So if the next node has not responded since the call
 // began, and a node in another region has, the route turns to that one. A wrong guess costs a hop.
-func (c *Cluster) avoidUnheard(began time.Duration) {
+func (c *Cluster) avoidUnheard(home visit) {
 	next, others := c.route.pick(), c.route.all()
 	c.probes.mu.Lock()
-	isHeard := c.probes.named[next].at > began
+	isHeard := c.probes.named[next].at > home.began
 	others = slices.DeleteFunc(others, func(node Address) bool {
 		last := c.probes.named[node]
-		return last.at <= began || last.region == c.Region
+		return last.at <= home.began || node == home.node || last.region == c.Region
 	})
 	c.probes.mu.Unlock()
 	if !isHeard && len(others) > 0 {
