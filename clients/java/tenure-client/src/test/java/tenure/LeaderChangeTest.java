@@ -132,6 +132,29 @@ class LeaderChangeTest {
     assertThat(seen.size()).isLessThanOrEqualTo(WAITERS + CHANGES + 1);
   }
 
+  @Test
+  void fewResendsStartFewSlowDials() throws InterruptedException {
+    node.answer("/v1/batch", 400, "{\"outcome\":\"refused\",\"code\":\"invalid_argument\"}");
+    CompletableFuture<Void> firstSends = node.completesGoOn = new CompletableFuture<>();
+    var completes = new CompletableFuture<?>[3];
+    for (int call = 0; call < completes.length; call++) {
+      completes[call] = CompletableFuture.runAsync(() -> tenure.complete(NAME, 7, null), threads);
+      node.completesArrived.acquire();
+    }
+    // It leaves an idle connection, on which a probe can overtake the completes.
+    tenure.release(NAME, 7);
+    node.completesGoOn = CompletableFuture.completedFuture(null);
+    Set<Thread> earlier = selectors();
+    relay.responseDelayMs = SLOWER_THAN_A_DIAL_MS;
+    elect("new:1");
+    CompletableFuture.allOf(completes).join();
+    firstSends.complete(null);
+    Set<Thread> added = selectors();
+    added.removeAll(earlier);
+    // One for each call, a spare one, and two for the probes.
+    assertThat(added.size()).isLessThanOrEqualTo(completes.length + 3);
+  }
+
   /** The request is overtaken and resent, so the client drops its idle connections. */
   private void electDuringARequest(String leader) throws InterruptedException {
     node.completesGoOn = new CompletableFuture<>();

@@ -5,6 +5,7 @@ import java.util.ArrayList;
 import java.util.Deque;
 import java.util.List;
 import java.util.Objects;
+import java.util.concurrent.atomic.AtomicInteger;
 import tenure.internal.Exchange.Answered;
 import tenure.internal.Exchange.Failed;
 import tools.jackson.databind.JsonNode;
@@ -39,6 +40,10 @@ final class Lane {
   private final int eager;
   private final Deque<Ticket> queue = new ArrayDeque<>();
   private int senders;
+
+  /** The senders that wait for a node, and will then serve the queue. */
+  private final AtomicInteger dialing = new AtomicInteger();
+
   private boolean isWatched;
 
   /** Until when the queue has waited for a cluster that answers, and not for one in trouble. */
@@ -171,7 +176,9 @@ final class Lane {
     isWatched = false;
     Ticket first = first();
     if (first != null) {
-      if (senders < connections && Time.now() - first.since >= STALL) {
+      // A slow dial takes three threads. One spare dial is enough to get past a silent node.
+      boolean needsDial = dialing.get() <= queue.size();
+      if (senders < connections && needsDial && Time.now() - first.since >= STALL) {
         senders++;
         threads.send(this::work);
       }
@@ -246,7 +253,7 @@ final class Lane {
           }
           to = first.to;
         }
-        Dialer.Reached reached = http.dialer.reachSoon(to == null ? route.pick() : to);
+        Dialer.Reached reached = reach(to == null ? route.pick() : to);
         if (reached.obstacle() == null) {
           fly(board(to, reached.address()), reached);
         } else {
@@ -261,6 +268,15 @@ final class Lane {
           watch();
         }
       }
+    }
+  }
+
+  private Dialer.Reached reach(Address address) {
+    dialing.incrementAndGet();
+    try {
+      return http.dialer.reachSoon(address);
+    } finally {
+      dialing.decrementAndGet();
     }
   }
 
