@@ -369,9 +369,21 @@ fn printed(arguments: &[&str]) -> String {
 #[test]
 #[ignore = "needs an older build: run scripts/upgrade-test"]
 fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
+    upgrade_with_a_step_back("lan");
+}
+
+/// Only with this profile do nodes hand requests back, and check whether they are cut off.
+#[test]
+#[ignore = "needs an older build: run scripts/upgrade-test"]
+fn a_rolling_upgrade_in_wan_gives_no_wrong_answer() {
+    upgrade_with_a_step_back("wan");
+}
+
+fn upgrade_with_a_step_back(profile: &str) {
     let seed = seed("upgrade");
     // With a short log, a node that was stopped needs a snapshot of the other build.
-    let mut cluster = Cluster::with(3, &[("TENURE_SNAPSHOT_ENTRIES", "20")]);
+    let mut cluster =
+        Cluster::with(3, &[("TENURE_SNAPSHOT_ENTRIES", "20"), ("TENURE_PROFILE", profile)]);
     // Each node has a region, so that those that can answer early do so beside those that cannot.
     let in_region = |node: &Node| {
         (node.id, [&node.command[..], &[format!("--region=region-{}", node.id)]].concat())
