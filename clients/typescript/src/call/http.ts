@@ -45,6 +45,8 @@ export class Http {
   /** The shared request for its cluster that is on its way to each address. */
   readonly #hellos = new Map<Address, Watch>();
   readonly #knownUntil = new Map<Address, number>();
+  /** Whether a request has ever gone to the node of the client's region. */
+  #hasHome = false;
   /** Questions about a node that are on their way. All who have the same one share its answer. */
   readonly #questions = new Map<string, Promise<unknown>>();
 
@@ -164,6 +166,7 @@ export class Http {
     const kind = request.isUnrepeatable ? "unrepeatable" : waits ? "waiting" : "repeatable";
     const watch = new Watch(this.#monitor, address, kind);
     watch.isHome = request.isHome === true;
+    this.#hasHome ||= watch.isHome;
     const isLong = waits || budgetMs > (this.#settings.silenceMs ?? SILENCE_MS);
     const flight = this.#exchange(watch, request, isLong);
     this.#monitor.add(watch);
@@ -174,18 +177,20 @@ export class Http {
   }
 
   /**
-   * A client with a region leaves no slow dial, so a leader that is out of its reach would cost the
-   * whole send timeout. Other dials go on, so that one gets to finish if all are slow.
+   * A client with a region leaves no slow dial, so a leader that is out of reach of its home node and
+   * of itself would cost the whole send timeout. Other dials go on, so that one gets to finish if all
+   * are slow.
    */
   #limitDial(watch: Watch, flight: Flight<unknown>): void {
-    const { dialTimeoutMs, hasRegion } = this.#settings;
     const hasAlternative = !watch.isHome && this.#route.endpoints().length > 1;
-    if (hasRegion === true && hasAlternative && this.#monitor.rules.leads(watch)) {
+    if (this.#hasHome && hasAlternative && this.#monitor.rules.leads(watch)) {
+      const knownUntil = this.#knownUntil.get(watch.address) ?? 0;
       const timer = inBackground(() => {
-        if (!watch.isSent) {
+        const hasResponded = (this.#knownUntil.get(watch.address) ?? 0) > knownUntil;
+        if (!watch.isSent && !hasResponded) {
           flight.cancel(new Error(LATE.why));
         }
-      }, dialTimeoutMs);
+      }, this.#settings.dialTimeoutMs);
       void flight.answer.then(timer.cancel.bind(timer));
     }
   }
