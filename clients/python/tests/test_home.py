@@ -185,3 +185,14 @@ def test_the_avoidance_begins_short_and_doubles_while_the_node_keeps_failing(
         while not near.begin_search():
             now[0] += 0.5
         assert now[0] - left_at == rest
+
+
+def test_calls_wait_only_for_the_first_search(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = [100.0]
+    monkeypatch.setattr(clock, "monotonic", lambda: now[0])
+    near = Near[str]("eu")
+    for is_awaited in (True, False):
+        assert near.begin_search()
+        near.probes["unreachable"] = now[0] + 0.5
+        assert near.is_awaited() == is_awaited
+        now[0] += 10

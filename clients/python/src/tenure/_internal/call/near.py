@@ -48,20 +48,21 @@ class Near(Generic[Node]):
         self.probes: dict[Node, float] = {}
         """The deadline of each probe in flight."""
         self.was_left = False
-        self._rest = REST
+        self._rest, self._searches = REST, 0
         self._rests_until = self._found_at = -math.inf
 
     def begin_search(self) -> bool:
         """Whether the caller is to start a search now."""
         if self.region is None or self.node is not None or clock.monotonic() < self._rests_until:
             return False
+        self._searches += 1
         self._rest = min(REST, 2 * self._rest)
         self._rests_until = clock.monotonic() + min(self._rest, SEARCH_GAP)
         return True
 
     def is_awaited(self) -> bool:
-        """Whether calls wait for a search. After a node was left, they go to the leader instead."""
-        is_new = self.node is None and not self.was_left
+        """Whether calls wait for a search. During any but the first, they go to the leader."""
+        is_new = self.node is None and self._searches == 1 and not self.was_left
         return is_new and any(clock.monotonic() < until for until in self.probes.copy().values())
 
     def found(self, node: Node, leader: str = "") -> None:
