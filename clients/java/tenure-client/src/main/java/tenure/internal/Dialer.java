@@ -175,15 +175,19 @@ final class Dialer {
     }
   }
 
-  /** Asks an address for the leader, on behalf of an overdue request. */
-  void probe(Address address) {
+  /**
+   * Asks an address for the leader, on behalf of an overdue request.
+   *
+   * @param isElsewhere whether that request is at another address
+   */
+  void probe(Address address, boolean isElsewhere) {
     Semaphore room = probes.computeIfAbsent(address, absent -> new Semaphore(MAX_PROBES));
     if (!room.tryAcquire()) {
       return;
     }
     try {
       if (members.contains(address)) {
-        http.ask(address);
+        http.ask(address, isElsewhere);
       } else {
         // It is not shared, because behind a balancer it may reach another node than the last one.
         reach(address, unknown -> greet(unknown, null));

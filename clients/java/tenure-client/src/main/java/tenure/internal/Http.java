@@ -26,6 +26,9 @@ final class Http {
   /** Its failure is not held against the node, which may only be slow. */
   private static final Request QUESTION = new Request("/livez", null, null);
 
+  /** A {@link #QUESTION} to a node that the overdue request may be resent to. */
+  private static final Request QUESTION_ELSEWHERE = new Request("/livez", null, null);
+
   /** The only request that is sent without the credential. */
   static final Request ANONYMOUS_STATUS = new Request("/v1/cluster", null, null);
 
@@ -95,8 +98,12 @@ final class Http {
   }
 
   /** Asks for the leader, on behalf of an overdue request. */
-  void ask(Address address) {
-    get(address, QUESTION, 2 * promptLimit());
+  void ask(Address address, boolean isElsewhere) {
+    get(address, isElsewhere ? QUESTION_ELSEWHERE : QUESTION, 2 * promptLimit());
+  }
+
+  private static boolean isQuestion(Request request) {
+    return request == QUESTION || request == QUESTION_ELSEWHERE;
   }
 
   Exchange get(Address address, String path, long limit) {
@@ -122,7 +129,7 @@ final class Http {
         threads.after(
             limit,
             () -> {
-              if (request != QUESTION) {
+              if (!isQuestion(request)) {
                 route.avoid(to.address());
               }
               flight.cancel("timed out");
@@ -186,7 +193,7 @@ final class Http {
       return answered(response);
     } catch (IOException | InterruptedException | RuntimeException error) {
       String why = flight.land();
-      if (request != QUESTION) {
+      if (!isQuestion(request)) {
         dialer.failed(to.address());
       }
       return why == null ? Failed.of(error) : new Failed(true, why, false);
@@ -215,7 +222,7 @@ final class Http {
       return to.exclusive().send(built, HttpResponse.BodyHandlers.ofByteArray());
     }
     Address address = to.address();
-    HttpClient client = clients.borrowToSend(address, address.tls() && overdue.isRedial(address));
+    HttpClient client = borrow(address, request);
     try {
       var response = client.send(built, HttpResponse.BodyHandlers.ofByteArray());
       clients.responded(client, address);
@@ -223,6 +230,17 @@ final class Http {
     } finally {
       clients.release(client);
     }
+  }
+
+  /**
+   * A slow probe would still hold its connection when the overdue request is resent to that node,
+   * and a TLS handshake would then at least double the time of the resend.
+   */
+  private HttpClient borrow(Address address, Request request) {
+    if (request == QUESTION_ELSEWHERE && address.tls() && overdue.isSlow()) {
+      return clients.borrowSpare(address);
+    }
+    return clients.borrowToSend(address, address.tls() && overdue.isRedial(address));
   }
 
   /** In the background: behind a balancer, the leader's own address may drop packets. */

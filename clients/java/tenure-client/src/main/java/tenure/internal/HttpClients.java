@@ -95,13 +95,29 @@ final class HttpClients {
       if (idle.getOrDefault(address, 0) > 0) {
         idle.merge(address, -1, Integer::sum);
       } else if (isRedial && dialTimeouts < settings.redialTimeouts()) {
-        release(client);
-        patient = patient == null ? build(settings.redialTimeouts()) : patient;
-        borrowers.merge(patient, 1, Integer::sum);
-        return patient;
+        return swapForPatient(client);
       }
       return client;
     }
+  }
+
+  /** As {@link #borrowToSend} for a redial, but leaves the last idle connection to a command. */
+  HttpClient borrowSpare(Address address) {
+    HttpClient client = borrow(address);
+    synchronized (this) {
+      if (client == shared && idle.getOrDefault(address, 0) == 1) {
+        return swapForPatient(client);
+      }
+      release(client);
+    }
+    return borrowToSend(address, true);
+  }
+
+  private HttpClient swapForPatient(HttpClient borrowed) {
+    release(borrowed);
+    patient = patient == null ? build(settings.redialTimeouts()) : patient;
+    borrowers.merge(patient, 1, Integer::sum);
+    return patient;
   }
 
   /** A response has left its connection idle. */

@@ -291,7 +291,12 @@ final class Overdue {
    * slowly. A slow response counts, because the news of a leader change is as slow.
    */
   boolean isRedial(Address address, long now) {
-    return delay == MAX_DELAY || now - changedAt < DOUBT || isInDoubt(address, now);
+    return isSlow() || now - changedAt < DOUBT || isInDoubt(address, now);
+  }
+
+  /** Whether the last response was slow. */
+  boolean isSlow() {
+    return delay == MAX_DELAY;
   }
 
   private Peer peer(Address address) {

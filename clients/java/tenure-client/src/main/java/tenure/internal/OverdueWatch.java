@@ -81,6 +81,10 @@ final class OverdueWatch {
     return rules.isRedial(address, Time.now());
   }
 
+  synchronized boolean isSlow() {
+    return rules.isSlow();
+  }
+
   /** Waits for a dial. Returns false if the caller should leave it for the next endpoint. */
   boolean await(Address address, CompletableFuture<?> done) {
     Pending dial;
@@ -138,7 +142,7 @@ final class OverdueWatch {
 
   private boolean leaves(Address address, Step step) {
     if (step == Step.ASK_AND_PROBE) {
-      threads.send(() -> dialer.probe(address));
+      threads.send(() -> dialer.probe(address, false));
     }
     boolean asks = step == Step.ASK_AND_PROBE || step == Step.ASK;
     if (asks && (Http.isWarm || coldAsks++ < COLD_ASKS)) {
@@ -151,10 +155,10 @@ final class OverdueWatch {
     dialer.findFallbacks(address);
     List<Address> others = route.otherThan(address);
     if (!others.isEmpty()) {
-      dialer.probe(choose(others));
+      dialer.probe(choose(others), true);
     } else if (!isProbed) {
       // A single address may lead to any node.
-      dialer.probe(address);
+      dialer.probe(address, false);
     }
   }
 

@@ -32,6 +32,17 @@ class RedialTest {
   }
 
   @Test
+  void aSlowProbeLeavesTheLastIdleConnectionToACommand() {
+    HttpClient shared = clients.borrowToSend(NODE, false);
+    clients.responded(shared, NODE);
+    clients.responded(shared, NODE);
+    assertThat(clients.borrowSpare(NODE)).isSameAs(shared);
+    assertThat(clients.borrowSpare(NODE)).isNotSameAs(shared);
+    assertThat(clients.borrowToSend(NODE, true)).isSameAs(shared);
+    assertThat(closed).isEmpty();
+  }
+
+  @Test
   void aRedialNeitherClosesNorBypassesAnIdleConnection() {
     HttpClient shared = clients.borrowToSend(NODE, false);
     HttpClient patient = clients.borrowToSend(NODE, true);
