@@ -206,7 +206,7 @@ final class HttpClients {
   private HttpClient.Builder builder(int timeouts) {
     long timeout = Time.nanos(settings.dialTimeout().multipliedBy(timeouts));
     return HttpClient.newBuilder()
-        .executor(threads::send)
+        .executor(threads::work)
         .version(HttpClient.Version.HTTP_1_1)
         .connectTimeout(Duration.ofNanos(Math.max(1, timeout)));
   }

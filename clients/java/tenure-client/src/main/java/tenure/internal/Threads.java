@@ -6,6 +6,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadPoolExecutor;
@@ -13,6 +14,11 @@ import java.util.concurrent.ThreadPoolExecutor;
 /** The threads of a client. They run no action, so nothing that a program does holds them up. */
 public final class Threads {
   private static final long IDLE_SECONDS = 10;
+
+  /** Many TLS handshakes at once would each start a thread, and only compete for the CPU. */
+  static final int MAX_WORKERS = 8;
+
+  private final Semaphore workers = new Semaphore(MAX_WORKERS);
 
   private final ScheduledThreadPoolExecutor timer =
       new ScheduledThreadPoolExecutor(1, daemons("tenure-timer"));
@@ -42,6 +48,22 @@ public final class Threads {
   /** Runs a task that blocks on the network. */
   void send(Runnable task) {
     senders.execute(task);
+  }
+
+  /** Runs a task of the JDK's HTTP clients. If all workers are busy, the caller runs it. */
+  void work(Runnable task) {
+    if (!workers.tryAcquire()) {
+      task.run();
+      return;
+    }
+    send(
+        () -> {
+          try {
+            task.run();
+          } finally {
+            workers.release();
+          }
+        });
   }
 
   /** A task that is due later. */

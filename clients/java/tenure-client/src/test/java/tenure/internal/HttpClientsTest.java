@@ -6,6 +6,8 @@ import java.net.http.HttpClient;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
 import org.junit.jupiter.api.Test;
 
 /** A client that is dropped is closed, but never under a sender. */
@@ -34,6 +36,19 @@ class HttpClientsTest {
     assertThat(closed).containsExactly(shared);
     clients.dropIdleConnections();
     assertThat(closed).containsExactly(shared, next).doesNotHaveDuplicates();
+  }
+
+  @Test
+  void allClientsShareFewWorkersAndQueueNoTask() {
+    CompletableFuture<Void> handshakes = new CompletableFuture<>();
+    Executor shared = clients.borrow(NODE).executor().orElseThrow();
+    for (int worker = 0; worker < Threads.MAX_WORKERS; worker++) {
+      shared.execute(handshakes::join);
+    }
+    Executor exclusive = clients.takeUnconnected().executor().orElseThrow();
+    Thread runner = CompletableFuture.supplyAsync(Thread::currentThread, exclusive).join();
+    handshakes.complete(null);
+    assertThat(runner).isSameAs(Thread.currentThread());
   }
 
   @Test
