@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 
+from harness.waiting import polls
 from networks.program import Program, Usage
 from networks.workloads import Workload
 from runner.catalog import Wrapper, excuse_of
@@ -16,6 +17,8 @@ SPARE = 48
 """Further sockets and threads, for a client's probes and its runtime."""
 AFTER_CLOSE = Usage(sockets=0, threads=16)
 """What may remain after close. Runtimes keep their own pools of threads."""
+CLEAN_UP = 15.0
+"""Seconds in which a client must withdraw its attempts, or release its sockets and threads."""
 
 
 @dataclass
@@ -70,7 +73,8 @@ def judge(workload: Workload, records: dict[str, Fields]) -> Verdict:
         violations.append(f"keys stay held: {brief(outcomes)}")
     if max(program.peak.sockets, program.peak.threads) > calls * PER_CALL + SPARE:
         violations.append(f"{calls} concurrent calls took {program.peak}")
-    if not has_released(program):
+    # A withdrawal is repeated even after close, and needs a socket for a moment.
+    if not any(has_released(program) for _ in polls(CLEAN_UP)):
         violations.append(f"close left {program.usage()}")
     failed = [call for call in program.calls if call.has_failed and not workload.excuses(call)]
     failures = list(workload.failures)

@@ -12,7 +12,7 @@ from harness.nodes import Nodes
 from harness.waiting import START_UP, Failure, polls, wait_for
 from networks import invariants
 from networks.cases import Case
-from networks.invariants import Verdict
+from networks.invariants import CLEAN_UP, Verdict
 from networks.program import Program
 from networks.site import Site, must
 from networks.workloads import WORKLOADS, Workload
@@ -22,8 +22,6 @@ from runner.stage import Stage
 LEAD = 1.2
 """Seconds for which the programs use the healthy network, and then the impaired one, before the
 event."""
-CLEAN_UP = 15.0
-"""Seconds in which a client must withdraw its attempts, or release its sockets and threads."""
 
 
 def play(binary: str, case: Case, commands: dict[str, str]) -> dict[str, Verdict]:
@@ -106,7 +104,6 @@ def close(site: Site, programs: list[Program]) -> None:
     for _ in polls(START_UP):
         if all(it.closed.outcome or time.monotonic() > it.closed.deadline for it in programs):
             break
-    any(all(map(invariants.has_released, programs)) for _ in polls(CLEAN_UP))
 
 
 def records_of(nodes: Nodes, program: Program) -> dict[str, Fields]:
