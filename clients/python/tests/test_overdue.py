@@ -242,3 +242,14 @@ def test_a_socket_of_another_library_connects_in_one_piece(monkeypatch: pytest.M
             client.get("mail", "1")
         monkeypatch.undo()
     assert (timeouts[0] or 0) > 2 * SLOW_DIAL
+
+
+@pytest.mark.parametrize(("region", "limits"), [(None, [1, 4, 1]), ("eu", [1, 1, 1])])
+def test_a_dial_gets_more_time_only_while_responses_are_slow(
+    monkeypatch: pytest.MonkeyPatch, region: str | None, limits: list[float]
+) -> None:
+    world = World(monkeypatch, A, B, region=region)
+    peer = world.connect(A)
+    for took, limit in zip((0.5, 1.2, 0.01), limits):
+        world.answer(peer, took)
+        assert world.rules.dial_limit() == limit

@@ -23,6 +23,8 @@ SLOW_DIAL = 0.25
 """The minimum seconds after which a dial is slow."""
 DIAL_GROWTH = 2.5
 """After a dial was aborted, the next dials get this multiple of its age."""
+SLOW_DIAL_TIMEOUTS = 4
+"""How many dial timeouts a dial gets while responses are slow."""
 GAP_MIN, GAP_MAX = 0.05, 1.0
 """The limits of the seconds between two questions. The gap grows with the age of the request."""
 SILENCE = 0.4
@@ -163,6 +165,12 @@ class Overdue:
         if send.socket_address is not None:
             return send.socket_address == target.socket_address
         return target.overdue_at == -math.inf or not self._has_alternative(target)
+
+    def dial_limit(self) -> float:
+        """The seconds that a dial may take. If responses are slow, so is each step of a dial, and
+        one must get to finish. A client with a region aborts no dial, so it needs the timeout."""
+        is_slow = self.after == OVERDUE_MAX and not self._cluster.route.near.region
+        return self._cluster.dial_timeout * (SLOW_DIAL_TIMEOUTS if is_slow else 1)
 
     def look_at_dial(self, send: Send, peer: Peer) -> float | NoAnswer:
         """Decides about a dial that has not got its first response yet."""

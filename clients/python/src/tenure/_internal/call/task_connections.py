@@ -482,7 +482,8 @@ class Connections:
         bundle, address = request.bundle, request.bundle.address
         if (stalled := clock.monotonic() - bundle.began) > STALL:
             request.delay(stalled)
-        request.until = min(bundle.until, clock.monotonic() + self._cluster.dial_timeout)
+        limit = self._cluster.overdue.dial_limit()
+        request.until = min(bundle.until, clock.monotonic() + limit)
         request.look_at = min(request.look_at, request.until)
         self._watch(min(self._sweep_at, request.look_at))
         connection, is_open = _Connection(address), False
@@ -494,7 +495,7 @@ class Connections:
             if found is None and not connection.is_checked:
                 connection.close()
                 connection, is_open = _Connection(address), False
-                request.until = min(bundle.until, clock.monotonic() + self._cluster.dial_timeout)
+                request.until = min(bundle.until, clock.monotonic() + limit)
                 await self._open(connection, request)
             obstacle = found
         except (OSError, UnicodeError, NotHttp) as error:

@@ -242,7 +242,8 @@ class Connections:
         return self._try_open(send, peer, self._dial_patience(send, peer, until))
 
     def _dial_patience(self, send: Send, peer: Peer, until: float) -> Patience:
-        overdue, limit = self._cluster.overdue, clock.monotonic() + self._cluster.dial_timeout
+        overdue = self._cluster.overdue
+        limit = clock.monotonic() + overdue.dial_limit()
         look = partial(overdue.look_at_dial, send, peer)
         return Patience(min(until, limit), overdue.dial_after, look)
 
