@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Members;
 use crate::health::topology::Step;
@@ -32,16 +32,32 @@ impl Members {
     /// After a leader has removed itself, the others would wait for the election timeout. Returns
     /// whether a transfer has begun, after which this leader accepts no entry.
     pub(super) async fn transfer_before_removal(&self, deadline: Instant) -> bool {
-        let verdict = self.verdict.lock().clone();
+        let Some(to) = self.living_successor(deadline).await else { return false };
+        let limit = deadline.saturating_duration_since(Instant::now());
+        drop(timeout(limit, self.hand_over(to, &Resignation::Removal)).await);
+        true
+    }
+
+    /// The best successor, once it has responded to a further heartbeat. A transfer cannot be taken
+    /// back, so one to a voter that has just died would stop writes until an election.
+    async fn living_successor(&self, deadline: Instant) -> Option<u64> {
+        let (verdict, began) = (self.verdict.lock().clone(), Instant::now());
         let is_safe = |id: &u64| {
             self.is_prompt(*id)
                 && self.next_voters().contains(id)
                 && self.risk_after(Step::Transfer(*id)).is_ok()
         };
-        let Some(to) = self.successors(&verdict).into_iter().find(is_safe) else { return false };
-        let limit = deadline.saturating_duration_since(Instant::now());
-        drop(timeout(limit, self.hand_over(to, &Resignation::Removal)).await);
-        true
+        // Half of the time is left for the removal itself.
+        let limit = (self.heartbeat * 3).min(deadline.saturating_duration_since(began) / 2);
+        while began.elapsed() < limit {
+            let best = self.successors(&verdict).into_iter().find(is_safe)?;
+            let waited = began.elapsed();
+            if self.silence(best).is_some_and(|silence| silence < waited) {
+                return Some(best);
+            }
+            sleep(self.heartbeat / 10).await;
+        }
+        None
     }
 
     /// The voters that have caught up: first those that reach all members, then the healthiest, and
