@@ -77,7 +77,7 @@ fn cluster() -> String {
         "rotation overlap" => "{}, with {} valid secrets at once",
             time(limits::OVERLAP_MAX_MS), limits::CREDENTIAL_SECRETS;
         "remembered revoked or replaced secrets" => "{}", limits::TOMBSTONES;
-        "region name" => "{} characters", placement::REGION_CHARS;
+        "region name" => "{} characters of a-z, 0-9 and -", placement::REGION_CHARS;
         "preferred regions" => "{}", placement::PREFERRED_MAX;
     }
 }
