@@ -64,6 +64,7 @@ func (c *Client) Close() error {
 // results are not stored may run again.
 func (c *Client) Shutdown(ctx context.Context) error {
 	defer c.cluster.CloseIdleConnections()
+	defer c.cluster.IsClosed.Store(true)
 	c.beginClose()
 	brief, cancel := context.WithTimeout(ctx, c.config.CloseTimeout)
 	defer cancel()

@@ -68,6 +68,8 @@ type Cluster struct {
 	ahead atomic.Pointer[int64]
 	// HasResponded is set once a node of the cluster has responded.
 	HasResponded atomic.Bool
+	// IsClosed is set once the client has shut down.
+	IsClosed atomic.Bool
 	// Telemetry is nil unless the client is instrumented.
 	Telemetry atomic.Pointer[telemetry.Hooks]
 }
@@ -180,6 +182,10 @@ func (c *Cluster) exchange(transport *http.Transport, node Address, request *htt
 	response, err := transport.RoundTrip(request)
 	if err == nil {
 		r, err = c.read(node, response)
+	}
+	// A probe can begin after the shutdown. The heartbeats of running actions keep their connections.
+	if request.Method == http.MethodGet && c.IsClosed.Load() {
+		transport.CloseIdleConnections()
 	}
 	if err != nil {
 		var failed *dialError
