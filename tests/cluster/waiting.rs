@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
@@ -466,22 +468,29 @@ async fn ten_thousand_waiters_on_one_key_block_no_other_key() {
 /// On one thread, the whole burst queues for the follower's first connection, which it then fills.
 #[tokio::test]
 async fn ten_thousand_waiters_on_one_key_all_get_through_one_follower() {
-    // The burst delays the nodes' timers, and an election would end the forwarded waits.
-    let options = Options::default().with(|config| {
-        config.election_min = ms(2000);
-        config.election_max = ms(4000);
-    });
-    let cluster = Cluster::start_with(options).await;
-    let leader = cluster.leader().await;
-    let follower = cluster.followers().await[0];
+    // The burst can delay heartbeats by seconds. A single voter cannot lose its majority, which
+    // would end the forwarded waits.
+    let mut cluster = Cluster::start_with(Options { nodes: 1, ..Options::default() }).await;
+    let (leader, follower) = (1, 2);
+    cluster.join(follower).await.unwrap();
     let callers = join_all((0..4).map(|_| cluster.caller(follower))).await;
     hold(&callers[0], "k").await;
+    let mut waiting = FuturesUnordered::new();
     for caller in callers.into_iter().map(Arc::new) {
-        for _ in 0..2500 {
-            wait_for(&caller, acquire("k"), 60_000);
-        }
+        waiting.extend((0..2500).map(|_| wait_for(&caller, acquire("k"), 60_000)));
     }
-    cluster.waiters(leader, 10_000).await;
+    // Each step has its own time limit, so a busy machine only takes longer.
+    let all_arrive = async {
+        for count in (1000..=10_000).step_by(1000) {
+            let arrived = async || (cluster.metric(leader, "waiters").await >= count).then_some(());
+            eventually(&format!("{count} waiters have arrived"), arrived).await;
+        }
+        cluster.waiters(leader, 10_000).await;
+    };
+    tokio::select! {
+        () = all_arrive => {}
+        ended = waiting.next() => panic!("a wait has ended: {ended:?}"),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
