@@ -136,8 +136,10 @@ fn a_running_client_follows_a_failover_to_the_standby_and_the_move_back() {
     await_members(&machines, 4, 4);
 
     // After the restart, so that the printed loss does not include its backlog.
-    let replicated =
-        eventually("some load", SOON, || Some(results.lock().len()).filter(|it| *it >= 500));
+    while results.lock().len() < 500 {
+        first_grant_after(Instant::now());
+    }
+    let replicated = results.lock().len();
     let index = (1..=3).map(|id| status(&machines, id)["last_index"].as_u64()).max().unwrap();
     eventually("the standby has those results", SOON, || {
         (status(&machines, 4)["applied_index"].as_u64() >= index).then_some(())
