@@ -29,8 +29,9 @@ pub const READY_WITHIN: Duration = Duration::from_secs(60);
 pub struct Ports {
     /// The HTTP port of a node is base + id. Its RPC port is base + 100 + id.
     pub base: u16,
-    /// The base port itself serves as a lock of the block. No node listens on it.
-    _held: TcpListener,
+    /// Locks the block: no node listens on base or base + 100. `tests/harness/ports.py` locks its
+    /// smaller blocks in the same way, so it cannot take the RPC port of a stopped node.
+    _held: [TcpListener; 2],
 }
 
 impl Ports {
@@ -44,9 +45,9 @@ impl Ports {
         for _ in 0..10 * blocks {
             let base = BASE_PORTS.start + STEP * (rand::random::<u16>() % blocks);
             let free = |port: u16| TcpListener::bind(("127.0.0.1", port));
-            let Ok(held) = free(base) else { continue };
+            let (Ok(http), Ok(rpc)) = (free(base), free(base + 100)) else { continue };
             if (1..=5).all(|id| free(base + id).is_ok() && free(base + 100 + id).is_ok()) {
-                return Self { base, _held: held };
+                return Self { base, _held: [http, rpc] };
             }
         }
         panic!("no free ports in {BASE_PORTS:?}");
