@@ -73,12 +73,9 @@ fn a_node_far_behind_installs_a_snapshot_of_more_than_100_mib_under_load() {
     // These can, so that a snapshot is cheaper than the log.
     let compressible = json!({ "body": STANDARD.encode(vec![7; usize::try_from(MIB).unwrap()]) });
     (0..16).for_each(|n| store(&node, &format!("same-{n}"), &compressible));
-    let mut small = 0;
+    // The leader keeps the log for an absent member for six snapshot intervals. A record takes two entries.
+    (0..900).for_each(|n| store(&node, &format!("small-{n}"), &json!({})));
     eventually("the log that it lacks is purged", Duration::from_secs(60), || {
-        for n in small..small + 100 {
-            store(&node, &format!("small-{n}"), &json!({}));
-        }
-        small += 100;
         // Either node can be the leader when the third returns.
         let mut running = cluster.nodes().iter().filter(|it| it.id != behind);
         running.all(|it| metric(&it.http, "log_first_index") > 500).then_some(())

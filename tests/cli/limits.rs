@@ -101,12 +101,12 @@ fn a_node_with_a_full_log_pipe_drops_lines_and_reports_their_number() {
     let node = Alone::start("-S", |command| {
         command.env("TENURE_LOG_LEVEL", "info,openraft=trace").stderr(writer)
     });
-    let mut number = 0;
-    eventually("lines are dropped", SOON, || {
-        number += 1;
+    // The queue fills after a number of requests, however long they take.
+    let overflows = (0..10_000).any(|number| {
         node.acquire(&format!("k{number}"));
-        (dropped(&node) > 0).then_some(())
+        dropped(&node) > 0
     });
+    assert!(overflows, "no line was dropped");
     let mut lines = BufReader::new(reader).lines().map_while(Result::ok);
     let notice = lines.find(|line| line.contains("lines of this log were dropped"));
     assert!(notice.is_some_and(|line| line.contains("lines=")));
