@@ -59,7 +59,8 @@ fn normalize(response: &mut Value) {
 async fn run(role: &str, is_native: bool) -> Vec<(Value, Vec<String>)> {
     let mut policy = Policy::default();
     policy.max_result_sizes = [(ScopePattern::Exact("test".to_owned()), 4096)].into();
-    let options = Options { nodes: 1, secured: true, ..Options::default() };
+    // 100 ms after the last log entry, an acquire of a held record takes a log entry instead of a read.
+    let options = Options { nodes: 1, secured: true, ..Options::default() }.with_manual_clocks();
     let cluster = Cluster::start_with_policy(options, policy).await;
     let (_, credential) = create(&cluster, json!({"role": role})).await;
     let access = access(&cluster, Some(&credential));
