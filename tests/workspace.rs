@@ -166,7 +166,7 @@ const LAYERS: [(&str, &[&str]); 3] = [
         ],
     ),
     (
-        "server",
+        "cli",
         &[
             "common",
             "cli",
@@ -475,13 +475,13 @@ fn cluster_time_comes_from_one_module() {
 
 #[test]
 fn commands_enter_the_log_in_one_module() {
-    let found = sources_with(&["network", "server"], &["raft.write("]);
+    let found = sources_with(&["network", "cli"], &["raft.write("]);
     assert_eq!(found, set(["network/src/leader/propose.rs"]));
 }
 
 #[test]
 fn one_module_enables_elections_and_begins_or_forges_transfers() {
-    let found = |words: &[&str]| sources_with(&["network", "server"], words);
+    let found = |words: &[&str]| sources_with(&["network", "cli"], words);
     let control = "network/src/leadership/control.rs";
     assert_eq!(found(&["runtime_config()", ".elect()", ".transfer_leader("]), set([control]));
     // The second files pass on the transfers of peers.
@@ -507,7 +507,7 @@ fn the_rules_of_leadership_do_no_io() {
 /// A majority replaces a suspected leader within its lease.
 #[test]
 fn no_read_relies_on_the_leaders_lease() {
-    assert_eq!(sources_with(&["network", "server"], &["LeaseRead"]), set([]));
+    assert_eq!(sources_with(&["network", "cli"], &["LeaseRead"]), set([]));
 }
 
 #[test]

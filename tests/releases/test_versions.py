@@ -19,7 +19,7 @@ PACKAGES = {
     "clients/typescript/package.json": ["clients/typescript/src"],
     "clients/java/pom.xml": ["clients/java/tenure-*/src/main/*", "clients/java/tenure-*/pom.xml"],
     "Cargo.toml": [f"{crate}/{part}" for crate in LIBRARIES for part in ("src", "Cargo.toml")],
-    "crates/server/Cargo.toml": ["crates/*/src/*", "Cargo.lock"],
+    "crates/cli/Cargo.toml": ["crates/*/src/*", "Cargo.lock"],
 }
 
 

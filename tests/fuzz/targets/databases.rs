@@ -1,7 +1,7 @@
 //! Fuzzes the decoders of `tenure crash-test`, which read what a service and its database send.
 
 /// The binary has no library, and this module needs nothing else of it.
-#[path = "../../../crates/server/src/crash_test/rig"]
+#[path = "../../../crates/cli/src/crash_test/rig"]
 mod crash_test {
     pub(super) mod wire;
 }

@@ -19,6 +19,6 @@ fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String
 fn check_page(name: &str, text: &str) {
     let mut mint = goldenfile::Mint::new("../../docs/reference");
     let mut page = mint.new_goldenfile(format!("{name}.md")).unwrap();
-    let source = format!("crates/server/src/commands/reference/{name}.rs");
+    let source = format!("crates/cli/src/commands/reference/{name}.rs");
     write!(page, "<!-- Written by the test in {source}. -->\n\n{text}").unwrap();
 }
