@@ -169,11 +169,11 @@ const LAYERS: [(&str, &[&str]); 3] = [
         "cli",
         &[
             "common",
-            "cli",
+            "admin",
             "version",
             "run",
             "pki",
-            "node",
+            "server",
             "proxy",
             "init",
             "kubernetes",

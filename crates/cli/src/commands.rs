@@ -15,7 +15,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use tenure_api::input::trim;
 
-use crate::cli::{
+use crate::admin::{
     apply, backup, cluster, completions, credential, find, history, lease, log_name, nodes, quota,
     records, recover, restore, test, top,
 };
@@ -25,12 +25,12 @@ use crate::dev::{self, bench, chaos, demo, replay};
 use crate::doctor;
 use crate::init::{self, cert};
 use crate::kubernetes;
-use crate::node::{self, config, lost_admin};
 use crate::proxy;
 use crate::run::exec::{Become, become_command};
 use crate::run::linux::CAN_WATCH;
 use crate::run::watcher::{WatcherArgs, watch};
 use crate::run::{self, recorded};
+use crate::server::{self, config, lost_admin};
 use crate::version::{self, BUILD};
 
 /// A Raft-replicated lease store for linearizable duplicate suppression.
@@ -331,7 +331,7 @@ impl Cli {
                 );
                 Ok(ExitCode::from(2))
             }
-            Command::Server(args) => node::run(*args, &Self::unknown_variables()),
+            Command::Server(args) => server::run(*args, &Self::unknown_variables()),
             Command::Init(args) => init::run(args, format),
             Command::Cert(args) => args.run(format),
             Command::Doctor(args) => {

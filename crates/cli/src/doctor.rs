@@ -33,8 +33,8 @@ use tenure_storage::{Disk, OpenError, survey};
 
 use crate::common::output::{self, Format};
 use crate::common::owner::KeepOwner;
-use crate::node::config::{self, Config};
-use crate::node::identify::known_as;
+use crate::server::config::{self, Config};
+use crate::server::identify::known_as;
 
 /// How good a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -22,8 +22,8 @@ use tenure_state_machine::access::{CredentialId, Principal};
 use crate::common::input::{self, List, items, list};
 use crate::common::output::{self, Format};
 use crate::common::shell::quoted;
-use crate::node::config::{self, ADMIN_SOCKET, first_node};
 use crate::pki::{Authority, DAY};
+use crate::server::config::{self, ADMIN_SOCKET, first_node};
 
 /// Names of the files. The pages in docs/operate show them in commands.
 pub(crate) const CA: &str = "ca.crt";

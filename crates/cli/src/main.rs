@@ -3,11 +3,11 @@
 //! The modules form layers. Each uses only those before it (`tests/workspace.rs`):
 //!
 //! - `common`: flags, the HTTP client, signals, output and backup directories
-//! - `cli`: the commands that call a cluster or read its files
+//! - `admin`: the commands that call a cluster or read its files
 //! - `version`: the name of this build
 //! - `run`: `tenure run`, which runs a command once
 //! - `pki`: certificates, and a cluster's own CA
-//! - `node`: `tenure server`, with its settings, TLS, log, audit and traces
+//! - `server`: `tenure server`, with its settings, TLS, log, audit and traces
 //! - `proxy`: `tenure proxy`, with its flags and its file
 //! - `init`: makes a secured cluster, and renews its certificates
 //! - `kubernetes`: the entry points of the Helm chart's containers
@@ -28,7 +28,7 @@ use crate::common::reply::Story;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-mod cli;
+mod admin;
 mod commands;
 mod common;
 mod crash_test;
@@ -36,10 +36,10 @@ mod dev;
 mod doctor;
 mod init;
 mod kubernetes;
-mod node;
 mod pki;
 mod proxy;
 mod run;
+mod server;
 mod version;
 
 fn main() -> ExitCode {

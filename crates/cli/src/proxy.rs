@@ -19,11 +19,11 @@ use tracing_subscriber::EnvFilter;
 use crate::common::connect::Connect;
 use crate::common::output::{self, Format, say};
 use crate::common::stop::Stop;
-use crate::node::descriptors::raise_descriptors;
-use crate::node::log::Log;
-use crate::node::trace;
 use crate::proxy::route::RouteSettings;
 use crate::proxy::settings::{Checked, ProxySettings};
+use crate::server::descriptors::raise_descriptors;
+use crate::server::log::Log;
+use crate::server::trace;
 
 #[derive(Debug, clap::Args)]
 #[command(

@@ -11,7 +11,7 @@ use tenure_api::{Code, NodeAddress};
 use tenure_testing::TestCluster;
 
 use crate::common::output::{self, Format, say};
-use crate::node::signals::ends;
+use crate::server::signals::ends;
 
 /// Most nodes. Each has its own thread.
 const NODES_MAX: u64 = 9;

@@ -1,8 +1,8 @@
 //! Whether the node's certificate passes the check of a start, and when its chain expires.
 
 use super::Finding;
-use crate::node::config::Config;
-use crate::node::tls::End;
+use crate::server::config::Config;
+use crate::server::tls::End;
 
 const CHECK: &str = "certificate";
 

@@ -16,9 +16,9 @@ use super::{Finding, splits};
 use crate::common::access::Keys;
 use crate::common::http;
 use crate::common::shell::quoted;
-use crate::node::config::{Config, JoinSetting};
-use crate::node::join;
-use crate::node::join_mode::join_mode;
+use crate::server::config::{Config, JoinSetting};
+use crate::server::join;
+use crate::server::join_mode::join_mode;
 
 const PEER: &str = "peer";
 const LEADER: &str = "leader";

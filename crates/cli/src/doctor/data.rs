@@ -7,8 +7,8 @@ use tenure_storage::{Disk, OpenError, Survey};
 
 use super::Finding;
 use super::cluster::Cluster;
-use crate::node::config::{Config, JoinSetting};
-use crate::node::successors;
+use crate::server::config::{Config, JoinSetting};
+use crate::server::successors;
 
 const CHECK: &str = "data";
 

@@ -3,8 +3,8 @@
 use rustix::process::{Resource, getrlimit};
 
 use super::Finding;
-use crate::node::config::{Config, MAX_CONNECTIONS};
-use crate::node::descriptors::{connections, descriptors, descriptors_for};
+use crate::server::config::{Config, MAX_CONNECTIONS};
+use crate::server::descriptors::{connections, descriptors, descriptors_for};
 
 const CLOCK: &str = "clock";
 const FILES: &str = "open files";

@@ -9,7 +9,7 @@ use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
 use super::Finding;
 use crate::common::shell::quoted;
-use crate::node::config::{Config, SERVICE};
+use crate::server::config::{Config, SERVICE};
 
 const CHECK: &str = "permissions";
 /// `tenure.service` gives this file to its user before each start.

@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 
 use super::Finding;
 use crate::common::access::{Access, Keys};
-use crate::node::config::Config;
+use crate::server::config::Config;
 
 const PORT: &str = "port";
 /// Time for each step of a handshake. A node that is only far away or busy is no problem.

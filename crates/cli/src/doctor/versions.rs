@@ -7,7 +7,7 @@ use tenure_storage::Survey;
 
 use super::Finding;
 use super::cluster::Cluster;
-use crate::node::config::Config;
+use crate::server::config::Config;
 
 const CHECK: &str = "versions";
 

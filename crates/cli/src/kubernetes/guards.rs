@@ -14,7 +14,7 @@ use super::state::{DRILL, State};
 use crate::common::access::Keys;
 use crate::common::http;
 use crate::init::CA;
-use crate::node::join;
+use crate::server::join;
 
 /// The release as it is about to be.
 #[derive(Debug, clap::Args)]

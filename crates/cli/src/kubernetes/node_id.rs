@@ -7,10 +7,10 @@ use anyhow::Context as _;
 use tenure_network::Security;
 
 use super::parse;
-use crate::node::join_mode::join_mode;
-use crate::node::log::Log;
-use crate::node::tls::reload_on_hangup;
-use crate::node::{config, identify, log_filter, trace};
+use crate::server::join_mode::join_mode;
+use crate::server::log::Log;
+use crate::server::tls::reload_on_hangup;
+use crate::server::{config, identify, log_filter, trace};
 
 /// Returns once the leader has reserved an ID for this pod's addresses. The node then gets that ID.
 pub(super) async fn reserve() -> anyhow::Result<()> {

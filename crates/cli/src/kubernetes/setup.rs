@@ -16,7 +16,7 @@ use super::guards::{Release, drill_refusal};
 use super::site;
 use super::state::{BACKUPS, DRILL, FIRST_ADMIN, State};
 use crate::common::output::say;
-use crate::node::config::first_admin_text;
+use crate::server::config::first_admin_text;
 
 pub(super) const CREDENTIAL: &str = "credential";
 /// The exit code after which the job does not retry.

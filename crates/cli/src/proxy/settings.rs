@@ -8,8 +8,8 @@ use tenure_client::{ClientTls, Invalid};
 use tenure_proxy::{CallerTls, Settings};
 
 use crate::common::input;
-use crate::node::config::LogFormat;
 use crate::proxy::route::{RouteSettings, duration, parsed};
+use crate::server::config::LogFormat;
 
 const CONNECTIONS: usize = 1024;
 /// Time for load balancers to notice that the proxy is unready.

@@ -4,7 +4,7 @@ use clap::{Arg, CommandFactory as _};
 
 use super::{check_page, table};
 use crate::commands::{Cli, help};
-use crate::node::config::HEADINGS;
+use crate::server::config::HEADINGS;
 
 fn row(flag: &Arg) -> [String; 4] {
     let help = flag.get_help().unwrap().to_string();

@@ -16,7 +16,7 @@ use signal_hook::low_level::exit;
 use tenure_network::{Process, ProcessUsage};
 use tokio::time::Instant;
 
-use crate::node::log::Log;
+use crate::server::log::Log;
 
 /// The time for a last look at a disk that may hang.
 const LAST_CHECK: Duration = Duration::from_millis(500);

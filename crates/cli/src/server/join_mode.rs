@@ -7,8 +7,8 @@ use tenure_network::JoinMode;
 use tenure_storage::Member;
 
 use crate::common::http;
-use crate::node::config::{Config, JoinSetting, Misconfigured};
-use crate::node::join;
+use crate::server::config::{Config, JoinSetting, Misconfigured};
+use crate::server::join;
 
 /// The id of the cluster, and how the node enters it. It has no log.
 pub(crate) async fn join_mode(config: &Config) -> anyhow::Result<(Option<String>, JoinMode)> {

@@ -20,9 +20,9 @@ use tenure_api::{NEXT_ID, NodeAddress};
 use tenure_network::Policy;
 
 use crate::common::input;
-use crate::node::memory::Memory;
-use crate::node::otlp::Collector;
-use crate::node::tls::TlsFiles;
+use crate::server::memory::Memory;
+use crate::server::otlp::Collector;
+use crate::server::tls::TlsFiles;
 #[cfg(test)]
 pub(crate) use settings::HEADINGS;
 pub(crate) use settings::LogFormat;

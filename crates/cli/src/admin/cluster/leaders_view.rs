@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::cli::members::Endpoint;
+use crate::admin::members::Endpoint;
 use crate::common::http::{Answer, Client};
 
 /// How long the status waits for the leader.

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, ensure};
 
 use super::save;
-use crate::cli::members::Endpoint;
+use crate::admin::members::Endpoint;
 use crate::common::access::Keys;
 use crate::common::backups::{Directory, Origin};
 use crate::common::input::parse_incarnation;

@@ -1,7 +1,7 @@
 //! A node's audit log, in a file or on standard output: one line of JSON for each event.
 //!
 //! A full file is renamed to `NAME.1`, the one before it to `NAME.2`, and so on. So the audit takes
-//! a bounded part of the disk. A request never waits for the file: see [`crate::node::log`]. If the disk
+//! a bounded part of the disk. A request never waits for the file: see [`crate::server::log`]. If the disk
 //! cannot take the lines, the node's log says how many are missing.
 
 use std::ffi::OsString;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use tenure_network::{AuditEvent, AuditLog};
 
-use crate::node::log::Log;
+use crate::server::log::Log;
 
 /// A file with more bytes is full.
 const FILE_BYTES: u64 = 32 * 1024 * 1024;

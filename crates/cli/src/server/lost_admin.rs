@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use crate::common::output;
-use crate::node::admin_socket;
+use crate::server::admin_socket;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 use tenure_storage::{Disk, Successors};
 
-use crate::node::config::{Config, Misconfigured};
+use crate::server::config::{Config, Misconfigured};
 
 fn of(config: &Config) -> Successors {
     Successors::of(&Disk::real(), &config.data_dir)

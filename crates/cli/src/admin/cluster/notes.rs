@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use tenure_api::SILENT_MS;
 
 use super::{result_sizes, status};
-use crate::cli::members::Endpoint;
+use crate::admin::members::Endpoint;
 use crate::common::http::{Answer, Client};
 
 /// How long the notes wait for each member.

@@ -14,8 +14,8 @@ use tenure_api::{ClusterStatus, Code, Member, MemberRole, SILENT_MS};
 
 use super::target::Target;
 use super::{SHOWN_BYTES, check, describe, warn_of_stale};
-use crate::cli::current::without_majority;
-use crate::cli::members::{Endpoint, Refused, Route, exit_code_of};
+use crate::admin::current::without_majority;
+use crate::admin::members::{Endpoint, Refused, Route, exit_code_of};
 use crate::common::access::Keys;
 use crate::common::http;
 use crate::common::output::{self, Format, Progress, say};

@@ -10,7 +10,7 @@ use tenure_api::{ClusterReport, Measurements, MemberRole, PlacedMember};
 use tenure_state_machine::placement::Region;
 
 use super::status::is_silent;
-use crate::cli::members::Endpoint;
+use crate::admin::members::Endpoint;
 use crate::common::http::{Answer, Client};
 use crate::common::shell;
 

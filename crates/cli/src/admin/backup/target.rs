@@ -15,7 +15,7 @@ use tenure_storage::backup::{BackupError, Reader};
 use tokio::time::{Instant, sleep};
 
 use super::STREAM;
-use crate::cli::partial::Partial;
+use crate::admin::partial::Partial;
 
 /// Time for the reader of a pipe to take the last bytes.
 const DRAIN: Duration = Duration::from_secs(60);

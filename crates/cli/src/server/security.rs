@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail, ensure};
 use tenure_network::Security;
 use tenure_storage::Storage;
 
-use crate::node::config::{Config, Misconfigured};
+use crate::server::config::{Config, Misconfigured};
 
 /// A file in the data directory of a node that has served with a certificate.
 const SECURED: &str = "secured";

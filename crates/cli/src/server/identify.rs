@@ -15,8 +15,8 @@ use tenure_storage::{Disk, OpenError, reassign_node_id};
 use tenure_transport::Tcp;
 use tokio::time::{Instant, sleep};
 
-use crate::node::config::{Config, JoinSetting};
-use crate::node::join_mode::{join_mode, member};
+use crate::server::config::{Config, JoinSetting};
+use crate::server::join_mode::{join_mode, member};
 
 /// Time for the first try to let go of the data directory.
 const CLOSES: Duration = Duration::from_secs(5);

@@ -9,17 +9,17 @@ use tenure_storage::Disk;
 use tenure_transport::Tcp;
 use tokio::net::TcpListener;
 
-use crate::node::audit::AuditFile;
-use crate::node::config::Config;
-use crate::node::data_dir::enter;
-use crate::node::descriptors::{connections, open_files, raise_descriptors};
-use crate::node::identify;
-use crate::node::join_mode::member;
-use crate::node::memory::Memory;
-use crate::node::notify::{READY, notify};
-use crate::node::process::ThisProcess;
-use crate::node::security::check_secured;
-use crate::node::successors;
+use crate::server::audit::AuditFile;
+use crate::server::config::Config;
+use crate::server::data_dir::enter;
+use crate::server::descriptors::{connections, open_files, raise_descriptors};
+use crate::server::identify;
+use crate::server::join_mode::member;
+use crate::server::memory::Memory;
+use crate::server::notify::{READY, notify};
+use crate::server::process::ThisProcess;
+use crate::server::security::check_secured;
+use crate::server::successors;
 
 /// A follower keeps six connections to its leader. Eight followers fit, whatever the limit of a port.
 const MIN_PEER_CONNECTIONS: usize = 50;

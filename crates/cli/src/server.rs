@@ -42,15 +42,15 @@ use tracing_subscriber::EnvFilter;
 
 use crate::common::output::say;
 use crate::common::reply::Story;
-use crate::node::admin_socket::AdminSocket;
-use crate::node::config::{Args, Config, LogFormat, Misconfigured};
-use crate::node::log::Log;
-use crate::node::notify::{STOPPING, notify};
-use crate::node::process::{ThisProcess, check_saved};
-use crate::node::security::{check_loopback, security};
-use crate::node::signals::ends;
-use crate::node::start::start;
-use crate::node::tls::reload_on_hangup;
+use crate::server::admin_socket::AdminSocket;
+use crate::server::config::{Args, Config, LogFormat, Misconfigured};
+use crate::server::log::Log;
+use crate::server::notify::{STOPPING, notify};
+use crate::server::process::{ThisProcess, check_saved};
+use crate::server::security::{check_loopback, security};
+use crate::server::signals::ends;
+use crate::server::start::start;
+use crate::server::tls::reload_on_hangup;
 
 /// Only errors of openraft are logged by default. The module `management` is off: its errors are
 /// about operators' commands that come too early, and the operator gets them as the answer.

@@ -11,7 +11,7 @@ use tenure_api::{ClusterReport, Code};
 
 use super::notes::Notes;
 use super::{leaders_view, region_majority, status};
-use crate::cli::nodes::{self, Nodes};
+use crate::admin::nodes::{self, Nodes};
 use crate::common::http::{Answer, Client};
 use crate::common::output::{self, Format};
 use crate::common::terminal::{harmless, warning};

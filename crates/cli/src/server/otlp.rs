@@ -23,8 +23,8 @@ use tokio::time::sleep;
 use self::answer::Answer;
 use self::environment::Environment;
 use crate::common::url::Url;
-use crate::node::process::ThisProcess;
 use crate::pki::now;
+use crate::server::process::ThisProcess;
 
 /// Most requests in the queue: about 3 MiB.
 const QUEUE: usize = 4096;

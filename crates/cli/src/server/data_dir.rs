@@ -7,9 +7,9 @@ use tenure_api::NEXT_ID;
 use tenure_network::{JoinMode, Security};
 use tenure_storage::{Disk, OpenError, Storage};
 
-use crate::node::config::Config;
-use crate::node::identify;
-use crate::node::join_mode::join_mode;
+use crate::server::config::Config;
+use crate::server::identify;
+use crate::server::join_mode::join_mode;
 
 /// Opens the data directory. A node that has a log is a member of its cluster. Otherwise
 /// `--bootstrap` and `--join` say how it becomes one.

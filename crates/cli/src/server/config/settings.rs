@@ -16,8 +16,8 @@ use tenure_state_machine::placement::Region;
 use super::declare::settings;
 use super::{MAX_CONNECTIONS, MIB};
 use crate::common::input;
-use crate::node::audit::is_stdout;
-use crate::node::memory::Memory;
+use crate::server::audit::is_stdout;
+use crate::server::memory::Memory;
 
 settings! {
     "Node" {
