@@ -152,7 +152,7 @@ const LAYERS: [(&str, &[&str]); 3] = [
             "security",
             "time",
             "leader",
-            "leadership",
+            "election",
             "raft",
             "membership",
             "jobs",
@@ -482,7 +482,7 @@ fn commands_enter_the_log_in_one_module() {
 #[test]
 fn one_module_enables_elections_and_begins_or_forges_transfers() {
     let found = |words: &[&str]| sources_with(&["network", "cli"], words);
-    let control = "network/src/leadership/control.rs";
+    let control = "network/src/election/control.rs";
     assert_eq!(found(&["runtime_config()", ".elect()", ".transfer_leader("]), set([control]));
     // The second files pass on the transfers of peers.
     let (receive, forms) = ("network/src/raft/receive.rs", "network/src/raft/messages/forms.rs");
@@ -494,8 +494,8 @@ fn one_module_enables_elections_and_begins_or_forges_transfers() {
 #[test]
 fn the_rules_of_leadership_do_no_io() {
     let mut rules = sources(&["network"]);
-    rules.retain(|path, _| path.starts_with("network/src/leadership/"));
-    rules.remove("network/src/leadership/control.rs").unwrap();
+    rules.retain(|path, _| path.starts_with("network/src/election/"));
+    rules.remove("network/src/election/control.rs").unwrap();
     for (path, source) in rules {
         let code = source.split("#[cfg(test)]").next().unwrap();
         let words = ["async ", "std::io", "LogStore", "Raft,", "Raft}", "::Raft"];

@@ -27,14 +27,14 @@ use tokio::time::{Instant, sleep_until};
 use self::backlog::Backlog;
 use self::board::Board;
 use self::stalls::Replication;
+use crate::election::control;
+use crate::election::reasons::Resignation;
 use crate::health::judge::{Action, Decision, Facts, SLOW_ROUND_TRIP, judge};
 use crate::health::probed::ProbedLinks;
 use crate::health::space::Space;
 use crate::health::topology::Topology;
 use crate::health::{Observed, Verdict};
 use crate::leader::full_disk::FullDisk;
-use crate::leadership::control;
-use crate::leadership::reasons::Resignation;
 use crate::membership::changes::Members;
 use crate::raft::roles::Roles;
 use crate::regions::probes::Measured;
@@ -138,7 +138,7 @@ impl Autopilot {
         }
     }
 
-    /// Tells [`Quiet`](crate::leadership::quiet::Quiet) how long this leader has been without a majority.
+    /// Tells [`Quiet`](crate::election::quiet::Quiet) how long this leader has been without a majority.
     fn judge_quorum(&self) {
         let metrics = self.members.raft.metrics();
         let metrics = metrics.borrow_watched();

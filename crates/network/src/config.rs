@@ -280,7 +280,7 @@ impl Config {
             // Until the node is admitted.
             enable_elect: false,
             enable_pre_vote: Some(true),
-            // `leadership::quiet` pauses a leader without a majority instead.
+            // `election::quiet` pauses a leader without a majority instead.
             quorum_loss_probe_interval: None,
             // A single client then waits for one sync instead of two. The proposer already makes
             // the batches.

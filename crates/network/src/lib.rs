@@ -51,9 +51,9 @@
 //! | linearizable reads | `leader`, `leader::batch` |
 //! | cluster time | `time::cluster_time`, `local_replay` |
 //! | which nodes and disks take part in Raft | `raft::identity`, `raft::addresses` |
-//! | which node leads | `leadership` |
+//! | which node leads | `election` |
 //! | which messages count | `raft::send`, `raft::receive` |
-//! | memory and connections | `request::budget`, `request::shares`, `listeners::places`, `listeners::native::outbox` |
+//! | memory and connections | `request::budget`, `request::shares`, `listeners::connection_limits`, `listeners::native::outbox` |
 //! | authentication | `security`, `leader::gate`, `jobs::first_admin`, `router::logins`, `listeners::native::intake`, `router::lost_admin` |
 //! | erasure, rates and quotas | `jobs::erase`, `leader::rates`, `jobs::quotas` |
 //! | regions and early answers | `regions`, `leader::offers`, `router::early` |
@@ -86,11 +86,11 @@ mod autopilot;
 mod build_name;
 pub mod clock;
 mod config;
+mod election;
 mod error;
 mod health;
 mod jobs;
 mod leader;
-mod leadership;
 mod listeners;
 mod local_replay;
 mod maintenance;

@@ -32,7 +32,7 @@ use crate::config::{Config, Policy};
 use crate::error::StartError;
 use crate::leader::read_index::ReadIndex;
 use crate::listeners::app::App;
-use crate::listeners::places::Port;
+use crate::listeners::connection_limits::Port;
 use crate::listeners::{http, rpc};
 use crate::node::parts::Core;
 use crate::observe::metrics::Process;

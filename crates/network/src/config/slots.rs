@@ -1,4 +1,4 @@
-//! The connection limits of a port. `listeners::places` enforces them.
+//! The connection limits of a port. `listeners::connection_limits` enforces them.
 
 use std::num::NonZeroUsize;
 

@@ -32,11 +32,11 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::listeners::app::App;
+use crate::listeners::connection_limits::{Place, Port, Role};
 use crate::listeners::http::answers::send;
 use crate::listeners::http::guard::guard;
 use crate::listeners::http::hangup::Incoming;
 use crate::listeners::http::routes::Routes;
-use crate::listeners::places::{Place, Port, Role};
 use crate::listeners::{rpc, socket};
 use crate::request::origin::Origin;
 use crate::router::logins::Login;

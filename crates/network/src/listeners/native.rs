@@ -30,10 +30,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::JoinMap;
 
 use crate::leader::caller::{Caller, single};
+use crate::listeners::connection_limits::{MAX_REQUESTS, Place, Role};
 use crate::listeners::native::intake::Received;
 use crate::listeners::native::outbox::Outbox;
 use crate::listeners::native::pending::{Pending, PendingRequest, Resources};
-use crate::listeners::places::{MAX_REQUESTS, Place, Role};
 use crate::observe::names::command_name;
 use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::{MemoryReservation, Priority, Reservations, overloaded};

@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::listeners::connection_limits::{self, Place, Port};
 use crate::listeners::native::{self, Session};
-use crate::listeners::places::{self, Place, Port};
 use crate::listeners::socket;
 use crate::membership::copies;
 use crate::raft::identity::Identity;
@@ -131,7 +131,7 @@ async fn serve(
             Err(io::Error::other(format!("no protocol in common with {protocols}")))
         }
         (Welcome::Accepted { protocol, .. }, Role::Peer { node_id, founding, .. }) => {
-            place.take(places::Role::Peer, true).map_err(io::Error::other)?;
+            place.take(connection_limits::Role::Peer, true).map_err(io::Error::other)?;
             let allowed = service.identity.check_peer(node_id, founding);
             receive::serve(frames, write, protocol, &service.peers, node_id, allowed).await
         }

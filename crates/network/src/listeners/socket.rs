@@ -9,7 +9,7 @@ use tenure_transport::{Listener, Socket};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::listeners::places::{Place, Port};
+use crate::listeners::connection_limits::{Place, Port};
 
 /// Pause after a failed accept, for example because of too many open files.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -24,13 +24,13 @@ use tenure_transport::Connection;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::election::control;
+use crate::election::reasons::Resignation;
 use crate::error::StartError;
 use crate::health::Verdict;
 use crate::health::topology::{Step, Topology};
 use crate::leader::propose::Proposer;
 use crate::leader::read_index::ReadIndex;
-use crate::leadership::control;
-use crate::leadership::reasons::Resignation;
 use crate::membership::{copies, enter};
 use crate::participation::{Decision, Facts, Joiner};
 use crate::raft::identity::raise_version;

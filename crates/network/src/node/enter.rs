@@ -11,8 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{JoinMode, Node};
 use crate::autopilot::{polls, splits};
+use crate::election::control;
 use crate::error::StartError;
-use crate::leadership::control;
 use crate::listeners::app::App;
 use crate::membership::{copies, enter};
 use crate::node::moved;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::listeners::places::Port;
+use crate::listeners::connection_limits::Port;
 use crate::request::origin::Authority;
 use crate::router::Router;
 

@@ -1,4 +1,4 @@
-//! The task that lets a deposed leader stand again, by the rule of `leadership::comeback`.
+//! The task that lets a deposed leader stand again, by the rule of `election::comeback`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tenure_storage::{Raft, Vote};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::leadership::{comeback, control};
+use crate::election::{comeback, control};
 use crate::raft::pre_votes;
 use crate::raft::send::PeerDialler;
 

@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Policy};
-use crate::leadership::control;
-use crate::leadership::damping::Damping;
-use crate::leadership::suspicion::{Evidence, is_from};
+use crate::election::control;
+use crate::election::damping::Damping;
+use crate::election::suspicion::{Evidence, is_from};
 use crate::raft::pre_votes;
 use crate::raft::send::PeerDialler;
 use crate::time::cluster_time::LastMessage;

@@ -33,10 +33,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
+use crate::election::Leadership;
+use crate::election::reasons::Standing;
 use crate::health::{Details, Report, Verdict};
 use crate::leader::propose::Proposer;
-use crate::leadership::Leadership;
-use crate::leadership::reasons::Standing;
 use crate::raft::envelope::{self, Relayed, Request, Response};
 use crate::raft::guards;
 use crate::raft::identity::Identity;

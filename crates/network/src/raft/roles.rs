@@ -9,9 +9,9 @@ use tenure_api::NodeAddress;
 use tenure_storage::{Raft, TypeConfig};
 use tokio::sync::watch;
 
+use crate::election::Leadership;
 use crate::leader::propose::Proposer;
 use crate::leader::waiters::Waiters;
-use crate::leadership::Leadership;
 use crate::observe::metrics::Metrics;
 use crate::raft::identity::{self, Identity};
 use crate::time::cluster_time::LeaderTime;

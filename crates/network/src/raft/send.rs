@@ -35,8 +35,8 @@ use tenure_transport::{Dialler, wire};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::election::Leadership;
 use crate::leader::waiters::Waiters;
-use crate::leadership::Leadership;
 use crate::raft::connection::{PeerConnection, decoded, unexpected};
 use crate::raft::envelope;
 use crate::raft::identity::Identity;

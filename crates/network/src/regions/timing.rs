@@ -8,8 +8,8 @@ use std::sync::Arc;
 use tenure_storage::Raft;
 use tokio::time::sleep;
 
-use crate::leadership::control;
-use crate::leadership::timeout::{Confirmed, HEARTBEATS, election_timeout, has_passed};
+use crate::election::control;
+use crate::election::timeout::{Confirmed, HEARTBEATS, election_timeout, has_passed};
 use crate::raft::send::PeerDialler;
 use crate::regions::probes::Measured;
 

@@ -6,7 +6,7 @@
 //!   none of the reserve, and a second one that floods the node gets half.
 //!
 //! Connections cannot have a reserve, because each needs a file descriptor. They are taken back
-//! instead (see [`crate::listeners::places`]).
+//! instead (see [`crate::listeners::connection_limits`]).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -6,9 +6,9 @@ use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Members;
+use crate::election::reasons::Resignation;
 use crate::health::topology::Step;
 use crate::health::{Verdict, prefer};
-use crate::leadership::reasons::Resignation;
 
 /// Maximum log entries that a successor may be behind.
 const BEHIND_TO_LEAD: u64 = 100;
