@@ -101,21 +101,11 @@ def test_each_check_has_its_page():
     assert set(guides.CHECKS) <= {page.stem for page in PAGES if BLOCK.search(page.read_text())}
 
 
-# Released binaries, charts, alerts and libraries print these, so they stay.
-PRINTED = """
-    use/keys#choose-a-key use/lease-endings use/middleware use/payments#several-steps use/proxy
-    use/queues use/receipts#write-exactly-once use/receipts#what-happens-if
-    use/receipts#join-a-transaction-that-is-already-open
-    use/request-receipts#keep-serving-without-the-cluster internals/receipts
-    operate/kubernetes operate/privacy operate/runbook operate/security operate/sites
-"""
-
-
 def test_the_pages_that_programs_name_exist():
     search = ["git", "grep", "-ohE", r"docs/\w+/[a-z-]+\.md(#[a-z-]+)?", "--"]
     found = subprocess.check_output([*search, "clients", "crates", "scripts"], cwd=ROOT, text=True)
-    named = [path.removeprefix("docs/").replace(".md", "") for path in found.split()]
-    for path in {*PRINTED.split(), *named}:
+    named = {path.removeprefix("docs/").replace(".md", "") for path in found.split()}
+    for path in named:
         page, _, anchor = path.partition("#")
         headings = re.findall(r"(?m)^#+ (.*)", (ROOT / f"docs/{page}.md").read_text())
         anchors = {re.sub(r"[^\w -]", "", it.lower()).replace(" ", "-") for it in headings}

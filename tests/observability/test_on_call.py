@@ -239,7 +239,7 @@ def test_an_operator_completes_an_expired_lease_and_the_proxy_replays_the_result
     token, result = held[0]["token"], ["--text=paid", "--type=text/plain"]
 
     def complete(token, *flags, caller=operator):
-        words = ["steal", "complete", ALICE, "pay-17", f"--token={token}", "--reason=checked"]
+        words = ["lease", "complete", ALICE, "pay-17", f"--token={token}", "--reason=checked"]
         return secured.run(*words, *flags, **caller).returncode
 
     assert complete(token) == 4
