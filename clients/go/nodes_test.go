@@ -157,7 +157,7 @@ func TestTheErrorNamesTheCauseForEachEndpoint(t *testing.T) {
 func TestARegionThatCannotCommitStillGetsDuplicates(t *testing.T) {
 	t.Parallel()
 	far := start(t, &node{region: "eu"})
-	near := start(t, &node{region: "us", intercept: func(w http.ResponseWriter, r *http.Request) bool {
+	home := start(t, &node{region: "us", intercept: func(w http.ResponseWriter, r *http.Request) bool {
 		switch {
 		case r.URL.Path == "/v1/replays" && strings.Contains(string(must(io.ReadAll(r.Body))), `"known"`):
 			io.WriteString(w, `{"results":[{"status":200,"body":{"outcome":"replay","token":1}}]}`)
@@ -168,9 +168,9 @@ func TestARegionThatCannotCommitStillGetsDuplicates(t *testing.T) {
 		}
 		return true
 	}})
-	// On a busy machine the node may be too slow to count as near.
+	// On a busy machine the node may be too slow to count as home.
 	eventually(t, func() bool {
-		c := clientOf(tenure.Config{Region: "us"}, far, near)
+		c := clientOf(tenure.Config{Region: "us"}, far, home)
 		must(c.Acquire(ctx, "s", "new"))
 		return errors.Is(errOf(c.Acquire(ctx, "s", "known")), tenure.ErrAlreadyComplete)
 	})
@@ -180,7 +180,7 @@ func TestANodeWithoutLookupsIsAskedForOneOnlyOnce(t *testing.T) {
 	t.Parallel()
 	var lookups atomic.Int64
 	far := start(t, &node{region: "eu"})
-	near := start(t, &node{region: "us", intercept: func(w http.ResponseWriter, r *http.Request) bool {
+	home := start(t, &node{region: "us", intercept: func(w http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path == "/v1/replays" {
 			lookups.Add(1)
 			http.Error(w, `{"outcome":"refused","code":"not_found"}`, http.StatusNotFound)
@@ -189,9 +189,9 @@ func TestANodeWithoutLookupsIsAskedForOneOnlyOnce(t *testing.T) {
 		}
 		return r.Method == "POST"
 	}})
-	// On a busy machine the node may be too slow to count as near.
+	// On a busy machine the node may be too slow to count as home.
 	eventually(t, func() bool {
-		c := clientOf(tenure.Config{Region: "us"}, far, near)
+		c := clientOf(tenure.Config{Region: "us"}, far, home)
 		for range 5 {
 			must(c.Acquire(ctx, "s", "new"))
 		}
@@ -200,17 +200,17 @@ func TestANodeWithoutLookupsIsAskedForOneOnlyOnce(t *testing.T) {
 }
 
 func TestCommandsGoToTheRegionUntilItFails(t *testing.T) {
-	far, near := start(t, &node{region: "eu"}), start(t, &node{region: "us"})
+	far, home := start(t, &node{region: "eu"}), start(t, &node{region: "us"})
 	var c *tenure.Client
-	// On a busy machine the node may be too slow to count as near.
+	// On a busy machine the node may be too slow to count as home.
 	eventually(t, func() bool {
-		c = clientOf(tenure.Config{Region: "us"}, far, near)
+		c = clientOf(tenure.Config{Region: "us"}, far, home)
 		must(c.Acquire(ctx, "s", "k"))
-		return len(near.paths()) > 0
+		return len(home.paths()) > 0
 	})
 	before := len(far.paths())
 	is(t, c.Release(ctx, "s", "k", 1), nil)
-	near.Close()
+	home.Close()
 	must(c.Acquire(ctx, "s", "k"))
 	equal(t, far.paths()[before:], []string{"/v1/acquire"})
 }

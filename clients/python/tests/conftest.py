@@ -54,7 +54,7 @@ def few_tries(monkeypatch: pytest.MonkeyPatch) -> None:
     """A call gives up after four tries, because its next pause would end after its deadline. So a
     call that must fail needs no short timeout, in which a busy machine may send nothing."""
     monkeypatch.setattr(
-        "tenure._internal.call.client._jittered",
+        "tenure._internal.call.delivery._jittered",
         lambda pause: pause if pause <= 4 * PAUSE_MIN else math.inf,
     )
 

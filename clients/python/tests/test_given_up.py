@@ -82,7 +82,7 @@ def test_only_the_connection_of_an_acquire_is_reset(
 
 @pytest.fixture
 def one_try(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tenure._internal.call.client._jittered", lambda _: float("inf"))
+    monkeypatch.setattr("tenure._internal.call.delivery._jittered", lambda _: float("inf"))
 
 
 @pytest.mark.parametrize("accepts", [True, False])

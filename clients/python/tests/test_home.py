@@ -13,7 +13,7 @@ from cluster import PATIENCE, wait_for
 from scripted import AT
 from served import ANSWERS, HttpPort, served
 from tenure import Client, clock
-from tenure._internal.call.near import Near
+from tenure._internal.call.home import Home
 
 UNKNOWN = 504, {"code": "outcome_unknown", "outcome": "unknown", "at": AT}
 NO_LEADER = 503, {"code": "no_leader", "outcome": "refused"}
@@ -73,7 +73,7 @@ class World:
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     # On a busy machine, the home node could miss the time of its probe.
-    monkeypatch.setattr("tenure._internal.call.client.PROBE", PATIENCE)
+    monkeypatch.setattr("tenure._internal.call.delivery.PROBE", PATIENCE)
     with contextlib.ExitStack() as stack:
         yield World(stack)
 
@@ -81,14 +81,14 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
 def test_a_new_client_does_not_wait_for_a_node_abroad(world: World) -> None:
     world.abroad.responds.clear()
     assert world.complete() == (1, 0)
-    assert len(world.client._cluster.route.near.probes) == 1
+    assert len(world.client._cluster.route.home.probes) == 1
 
 
 def test_an_extend_does_not_spend_its_lease_on_the_search(world: World) -> None:
     world.home.responds.clear()
     world.client.extend("s", "k", 7, 3)
     assert world.abroad.count("/v1/extend") == 1
-    assert world.client._cluster.route.near.is_awaited()
+    assert world.client._cluster.route.home.is_awaited()
 
 
 @pytest.mark.parametrize("leader", ["new:1", ""])
@@ -106,7 +106,7 @@ def test_a_node_that_times_out_with_the_same_leader_is_left(world: World) -> Non
     world.abroad.headers["X-Tenure-Leader"] = "new:1"
     world.home.fail(UNKNOWN, "old:1")
     assert world.complete() == (1, 1)
-    assert world.client._cluster.route.near.node is None
+    assert world.client._cluster.route.home.node is None
 
 
 @pytest.mark.parametrize(("leader", "sends"), [("", (1, 1)), ("new:1", (2, 0))])
@@ -158,7 +158,7 @@ def test_a_node_that_is_cut_off_is_used_again_once_it_names_a_leader(world: Worl
 
     def has_searched() -> bool:
         assert world.complete() == (0, 1)
-        return world.home.count("/livez") > probes and not world.client._cluster.route.near.probes
+        return world.home.count("/livez") > probes and not world.client._cluster.route.home.probes
 
     wait_for(has_searched, "a search")
     assert world.complete() == (0, 1)
@@ -175,14 +175,14 @@ def test_the_avoidance_begins_short_and_doubles_while_the_node_keeps_failing(
 ) -> None:
     now = [100.0]
     monkeypatch.setattr(clock, "monotonic", lambda: now[0])
-    near = Near[str]("eu")
-    assert near.begin_search()
+    home = Home[str]("eu")
+    assert home.begin_search()
     for rest in rests:
-        near.found("home")
+        home.found("home")
         now[0] += works + cost
-        near.leave("home", cost)
+        home.leave("home", cost)
         left_at = now[0]
-        while not near.begin_search():
+        while not home.begin_search():
             now[0] += 0.5
         assert now[0] - left_at == rest
 
@@ -190,9 +190,9 @@ def test_the_avoidance_begins_short_and_doubles_while_the_node_keeps_failing(
 def test_calls_wait_only_for_the_first_search(monkeypatch: pytest.MonkeyPatch) -> None:
     now = [100.0]
     monkeypatch.setattr(clock, "monotonic", lambda: now[0])
-    near = Near[str]("eu")
+    home = Home[str]("eu")
     for is_awaited in (True, False):
-        assert near.begin_search()
-        near.probes["unreachable"] = now[0] + 0.5
-        assert near.is_awaited() == is_awaited
+        assert home.begin_search()
+        home.probes["unreachable"] = now[0] + 0.5
+        assert home.is_awaited() == is_awaited
         now[0] += 10

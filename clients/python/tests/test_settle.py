@@ -52,8 +52,8 @@ from tenure import (
     Unavailable,
 )
 from tenure._internal.call import operations
-from tenure._internal.call.client import Limits
 from tenure._internal.call.credential import find_credential
+from tenure._internal.call.delivery import Limits
 from tenure._internal.call.dial import check
 from tenure._internal.call.http1 import Response
 from tenure._internal.call.operations import PAYLOAD_BYTES

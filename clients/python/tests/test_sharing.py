@@ -38,7 +38,7 @@ from tenure import (
     Unavailable,
 )
 from tenure._internal.call import operations
-from tenure._internal.call.client import Limits
+from tenure._internal.call.delivery import Limits
 from tenure._internal.call.lanes import ROOM, Lanes
 from tenure._internal.call.route import Address
 from tenure._internal.call.steps import Call, Kind, Returned, Send, together

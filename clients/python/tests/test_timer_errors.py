@@ -54,7 +54,7 @@ class Mute:
 
 @pytest.fixture(autouse=True)
 def _one_try(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tenure._internal.call.client._jittered", lambda _: float("inf"))
+    monkeypatch.setattr("tenure._internal.call.delivery._jittered", lambda _: float("inf"))
 
 
 @pytest.mark.parametrize("turns", range(8))

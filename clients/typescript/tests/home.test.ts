@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
 
-import { Avoidance } from "../src/call/near.js";
+import { Avoidance } from "../src/call/home.js";
 import { Client, type Fetch } from "../src/index.js";
 import { until } from "./conditions.js";
 import { AT, COMPLETED } from "./scripted.js";

@@ -12,7 +12,7 @@ const UPWARD = "no-upward-import";
 /** A file, the line that is added to it, and the rule that this breaks. */
 const PLANTED = [
   ["value/uuid.ts", 'import { harmless } from "../call/log.js";', UPWARD],
-  ["call/near.ts", 'import type { Ending } from "../lease/ending.js";', UPWARD],
+  ["call/home.ts", 'import type { Ending } from "../lease/ending.js";', UPWARD],
   ["lock/waiter.ts", 'export type { Many } from "../many/run.js";', UPWARD],
   ["adapters/invocations.ts", 'await import("../index.js");', UPWARD],
   ["call/http1.ts", 'import type { dial } from "./sockets.js";', "no-circle"],

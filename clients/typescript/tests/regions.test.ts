@@ -117,7 +117,7 @@ test("a node that is cut off answers duplicates beside first attempts, and after
       client.acquire("s", key, { signal: stop.signal }).catch(() => undefined);
     }
     assert.equal((await client.acquire("s", "known")).outcome, "replay");
-    client.cluster.near?.leave("http://us:1");
+    client.cluster.home?.leave("http://us:1");
   }
   stop.abort();
   assert.equal(node.bodies("/v1/replays").length, 2);

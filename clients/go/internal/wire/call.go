@@ -111,8 +111,8 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 	}
 	d.mayShare = true
 	d.expires = call.Op == OpAcquire && call.Command.NotAfterMs == 0
-	if c.near != nil && call.Op != OpPurge {
-		node, isStalled := d.findNear(ctx)
+	if c.home != nil && call.Op != OpPurge {
+		node, isStalled := d.findHome(ctx)
 		if node != (Address{}) && call.Op == OpAcquire && call.Command.Name != nil && !call.Queues && d.needsLookup(isStalled) {
 			if answer := d.lookUp(ctx, node, isStalled); answer != nil {
 				return Reply{Answer: answer}, nil
@@ -136,9 +136,9 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 		if isLast {
 			// A refusal alone is no reason to leave it: a region that is cut off answers duplicates.
 			if r.node != d.visit.node {
-				c.near.stall(d.visit)
+				c.home.stall(d.visit)
 			} else if r.answer.Outcome == "acquired" {
-				c.near.heardGrant(r)
+				c.home.heardGrant(r)
 			}
 			c.heardTime(r.answer)
 			return Reply{r.answer, d.unsettled, r.sentAt, d.unsettledUntil}, nil
@@ -148,7 +148,7 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 		}
 		// With so little time left, the leader may never get to show that it answers.
 		if t.to != (Address{}) && time.Until(d.deadline) < call.Timeout/2 {
-			c.near.stall(d.visit)
+			c.home.stall(d.visit)
 		}
 		// A purge has neither an attempt nor a token that would make it safe to repeat.
 		if time.Until(d.deadline) <= pause || d.unsettled && call.Op == OpPurge {
@@ -174,7 +174,7 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 type delivery struct {
 	*Cluster
 	call           *Call
-	visit          visit         // of the region's node
+	visit          visit         // of the home node
 	hasSlot        bool          // its first send goes alone
 	reserve        time.Duration // the end of the call's time, which that node does not get
 	waitsUntil     time.Time
@@ -196,13 +196,13 @@ type delivery struct {
 	unsettledUntil time.Duration
 }
 
-func (d *delivery) findNear(ctx context.Context) (node Address, isStalled bool) {
-	nearTimeout := d.call.Timeout / 2
+func (d *delivery) findHome(ctx context.Context) (node Address, isStalled bool) {
+	homeTimeout := d.call.Timeout / 2
 	if d.call.Op == OpExtend {
-		nearTimeout = min(nearTimeout, time.Duration(*d.call.Command.LeaseMs)*time.Millisecond/nearPart)
-		d.reserve = d.call.Timeout - nearTimeout
+		homeTimeout = min(homeTimeout, time.Duration(*d.call.Command.LeaseMs)*time.Millisecond/homePart)
+		d.reserve = d.call.Timeout - homeTimeout
 	}
-	found, isStalled := d.near.find(ctx, nearTimeout)
+	found, isStalled := d.home.find(ctx, homeTimeout)
 	if !isStalled && time.Until(d.deadline) > d.reserve {
 		d.visit = found
 	}
@@ -302,9 +302,9 @@ func (d *delivery) prepare() (*ticket, *lane) {
 		sendTimeout: d.waited + call.SendTimeout,
 		deadline:    d.deadline,
 	}
-	lanes := &d.far
+	lanes := &d.abroad
 	if !d.isRetry && d.visit.node != (Address{}) {
-		t.to, t.deadline, lanes = d.visit.node, d.deadline.Add(-d.reserve), &d.nearby
+		t.to, t.deadline, lanes = d.visit.node, d.deadline.Add(-d.reserve), &d.atHome
 	}
 	if ms := d.waited.Milliseconds(); call.Op == OpWait {
 		t.command.TimeoutMs = &ms

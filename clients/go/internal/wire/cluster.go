@@ -51,18 +51,18 @@ type Settings struct {
 type Cluster struct {
 	Settings
 	route     *route
-	near      *near // nil without a region
+	home      *home // nil without a region
 	transport *http.Transport
 	pinned    pinned
 	monitor   monitor
 	lookUpIPs func(ctx context.Context, host string) ([]string, error)
-	// The region's node has its own lanes, so that neither it nor the leader holds up the other.
-	nearby, far   lanes
-	waits, queues lane
-	queuePlaces   chan struct{} // one for each connection of queues that is in use
-	turns         turns
-	probes        probes
-	// For acquires at the region's node: see duplicates.go.
+	// The home node has its own lanes, so that neither it nor the leader holds up the other.
+	atHome, abroad lanes
+	waits, queues  lane
+	queuePlaces    chan struct{} // one for each connection of queues that is in use
+	turns          turns
+	probes         probes
+	// For acquires at the home node: see duplicates.go.
 	singles, lookups lane
 	// ahead is cluster time less [clock.Now], in milliseconds, or nil if it is not known.
 	ahead atomic.Pointer[int64]
@@ -101,14 +101,14 @@ func New(settings Settings) *Cluster {
 		c.route.endpoints = append(c.route.endpoints, endpoint{address, address})
 	}
 	if settings.Region != "" {
-		c.near = &near{cluster: c, searched: make(chan struct{}), slots: make(chan struct{}, singleConnections)}
+		c.home = &home{cluster: c, searched: make(chan struct{}), slots: make(chan struct{}, singleConnections)}
 	}
 	limits, connections := map[*lane]int{&c.waits: waitConnections, &c.queues: queueConnections, &c.turns.lane: turnConnections}, 0
-	for _, to := range []*lanes{&c.nearby, &c.far} {
+	for _, to := range []*lanes{&c.atHome, &c.abroad} {
 		limits[&to.acquires], limits[&to.endings] = batchConnections, batchConnections
 		limits[&to.heartbeats], limits[&to.others] = batchConnections, otherConnections
 	}
-	limits[&c.nearby.acquires], limits[&c.nearby.endings] = wanConnections, wanConnections
+	limits[&c.atHome.acquires], limits[&c.atHome.endings] = wanConnections, wanConnections
 	limits[&c.lookups], limits[&c.singles] = batchConnections, singleConnections
 	for l, limit := range limits {
 		l.cluster, l.limit = c, limit

@@ -8,7 +8,7 @@ import (
 	"tenure/internal/clock"
 )
 
-// The region's node answers a duplicate at once, and a first attempt after a round trip to the leader,
+// The home node answers a duplicate at once, and a first attempt after a round trip to the leader,
 // or never if it is cut off. A batch is answered as a whole, and a connection serves one request. So
 // a few acquires at a time go alone. The others first share a lookup, which answers the duplicates
 // among them and changes nothing.
@@ -23,31 +23,31 @@ const (
 	localCommit = 10 * time.Millisecond
 )
 
-// heardGrant learns from a grant of the region's node how far away its commits are.
-func (n *near) heardGrant(r result) {
+// heardGrant learns from a grant of the home node how far away its commits are.
+func (h *home) heardGrant(r result) {
 	// A slow grant of the leader says nothing: the cause may be load.
 	if leads := r.answer.At != nil && r.answer.At.Via == "leader"; !leads || clock.Now()-r.sentAt < localCommit {
-		n.commitsLocally.Store(leads)
+		h.commitsLocally.Store(leads)
 	}
 }
 
 // needsLookup reports whether an acquire could be held up by first attempts. It may take a slot instead.
 func (d *delivery) needsLookup(isStalled bool) bool {
 	if !isStalled {
-		if d.near.commitsLocally.Load() {
+		if d.home.commitsLocally.Load() {
 			return false
 		}
 		select {
-		case d.near.slots <- struct{}{}:
+		case d.home.slots <- struct{}{}:
 			d.hasSlot = true
 			return false
 		default:
 		}
 	}
-	return int64(clock.Now()) >= d.near.nextLookup.Load()
+	return int64(clock.Now()) >= d.home.nextLookup.Load()
 }
 
-// lookUp returns the answer to an acquire, if the region's node has it without the leader.
+// lookUp returns the answer to an acquire, if the home node has it without the leader.
 func (d *delivery) lookUp(ctx context.Context, node Address, isStalled bool) *Answer {
 	timeout := min(probeTimeout, d.call.Timeout/4)
 	until := time.Now().Add(timeout)
@@ -71,14 +71,14 @@ func (d *delivery) lookUp(ctx context.Context, node Address, isStalled bool) *An
 	switch {
 	case r.err != nil:
 		if isStalled && r.err != errCalledOff {
-			d.near.leave(node)
+			d.home.leave(node)
 		}
 	case r.shared == placeInBatch:
 		if r.answer.Outcome == "replay" || r.answer.Code == "fingerprint_mismatch" {
 			return r.answer
 		}
 	case r.status == http.StatusForbidden, r.status == http.StatusNotFound, r.status == http.StatusMethodNotAllowed:
-		d.near.nextLookup.Store(int64(clock.Now() + lookupPause))
+		d.home.nextLookup.Store(int64(clock.Now() + lookupPause))
 	}
 	return nil
 }
@@ -87,6 +87,6 @@ func (d *delivery) lookUp(ctx context.Context, node Address, isStalled bool) *An
 func (d *delivery) freeSlot() {
 	if d.hasSlot {
 		d.hasSlot = false
-		<-d.near.slots
+		<-d.home.slots
 	}
 }

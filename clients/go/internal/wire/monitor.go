@@ -67,7 +67,7 @@ func (m *monitor) end(t *trip, r *result) {
 		replaced = m.rules.responded(t.link, r.leader, t.flight.since, now)
 	}
 	m.mu.Unlock()
-	m.cluster.near.named(t.node, r.leader)
+	m.cluster.home.named(t.node, r.leader)
 	m.leaveLeader(replaced, t.node)
 }
 
@@ -80,7 +80,7 @@ func (m *monitor) responded(on *link, leader string, sentAt time.Duration, isFir
 	}
 	replaced := m.rules.responded(on, leader, sentAt, now)
 	m.mu.Unlock()
-	m.cluster.near.named(on.peer.Address, leader)
+	m.cluster.home.named(on.peer.Address, leader)
 	m.leaveLeader(replaced, on.peer.Address)
 }
 
@@ -165,7 +165,7 @@ func (m *monitor) look() {
 			// Otherwise the responder is another address of the same name.
 			if responder != t.node {
 				c.route.prefer(responder, t.node)
-				c.near.leave(t.node)
+				c.home.leave(t.node)
 			}
 			t.cancel(errFoundSilent)
 		}

@@ -16,7 +16,7 @@ import (
 // while another node responds. All clients play the cases in crates/api/tests/overdue.json.
 
 const (
-	// homeStay is how long the region's node gets to hand a request back after a leader change.
+	// homeStay is how long the home node gets to hand a request back after a leader change.
 	homeStay = time.Second
 	// A response is overdue after 1.5 times the last response's time, within these bounds.
 	overdueMin, overdueMax = 250 * time.Millisecond, time.Second
@@ -272,7 +272,7 @@ func (o *overdue) look(f *flight, now time.Duration) (verdict, time.Duration) {
 }
 
 func (o *overdue) lookAtDial(f *flight, age time.Duration) (verdict, time.Duration) {
-	// The region's node responds first even if it is cut off, and other nodes are far away.
+	// The home node responds first even if it is cut off, and other nodes are far away.
 	if o.hasRegion {
 		return stay, never
 	}

@@ -132,7 +132,7 @@ func (c *Cluster) watch(ctx context.Context, node Address, giveUp context.Cancel
 		other := c.findOther(ctx, node, func(r result) bool { return c.probes.isNewLeader(r.leader, node) })
 		if other != (Address{}) && c.isSilent(node, p) {
 			c.route.prefer(other, node)
-			c.near.leave(node)
+			c.home.leave(node)
 			giveUp(errSilent)
 		}
 	}
@@ -152,16 +152,16 @@ func (c *Cluster) avoidSilent(ctx context.Context) {
 	}
 }
 
-// avoidUnheard is for a call that has failed at the region's node. The cause may be a lost link to the
+// avoidUnheard is for a call that has failed at the home node. The cause may be a lost link to the
 // leader, which this client cannot reach either. So if the next node has not responded since the call
 // began, and a node in another region has, the route turns to that one. A wrong guess costs a hop.
-func (c *Cluster) avoidUnheard(home visit) {
+func (c *Cluster) avoidUnheard(v visit) {
 	next, others := c.route.pick(), c.route.all()
 	c.probes.mu.Lock()
-	isHeard := c.probes.named[next].at > home.began
+	isHeard := c.probes.named[next].at > v.began
 	others = slices.DeleteFunc(others, func(node Address) bool {
 		last := c.probes.named[node]
-		return last.at <= home.began || node == home.node || last.region == c.Region
+		return last.at <= v.began || node == v.node || last.region == c.Region
 	})
 	c.probes.mu.Unlock()
 	if !isHeard && len(others) > 0 {

@@ -10,8 +10,8 @@ import ssl
 from dataclasses import dataclass, field
 from typing import Any, Callable, Literal
 
-from tenure._internal.call.client import Limits
 from tenure._internal.call.credential import Watched
+from tenure._internal.call.delivery import Limits
 from tenure._internal.call.liveness import Liveness
 from tenure._internal.call.overdue import Overdue
 from tenure._internal.call.route import Route

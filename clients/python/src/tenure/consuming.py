@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from tenure import clock
-from tenure._internal.call.client import Limits
+from tenure._internal.call.delivery import Limits
 from tenure._internal.call.steps import Call, Pause
 from tenure._internal.call.trace import UNWATCHED, Watch
 from tenure._internal.lease import blocks, joining

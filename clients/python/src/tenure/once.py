@@ -10,7 +10,7 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Callable, Generic, Optional, TypeVar, Union
 
 from tenure import clock
-from tenure._internal.call.client import Limits
+from tenure._internal.call.delivery import Limits
 from tenure._internal.call.steps import Call, Pause
 from tenure._internal.lease import joining
 from tenure._internal.lease.acquire import acquire_lease, as_attempt

@@ -31,7 +31,7 @@ const POLL_MAX_MS = 1000;
  * An extend waits for the node of the region for at most this part of its lease, the search
  * included. The rest must last for a new connection to a far leader.
  */
-const NEAR_PART = 5;
+const HOME_PART = 5;
 /** Just under a node's default request timeout. */
 const OWN_TIMEOUT_MS = 2900;
 
@@ -150,15 +150,15 @@ class Delivery implements Send {
   #pauseMs = PAUSE_MIN_MS;
   /** The latest failure at each address. That of one node would hide the cause at another. */
   #obstacles: Map<Address, string> | undefined;
-  /** The lane of an acquire that goes to the region's node alone. */
+  /** The lane of an acquire that goes to the home node alone. */
   #singles: Lane | undefined;
   /** Whether a send has ended without an answer. */
   #isRetry = false;
-  /** The leader that the region's node had named when the call began. */
-  #nearLeader: string | undefined;
-  /** How long the call has waited for the region's node. */
-  #nearCostMs = 0;
-  #mayRetryNear = true;
+  /** The leader that the home node had named when the call began. */
+  #homeLeader: string | undefined;
+  /** How long the call has waited for the home node. */
+  #homeCostMs = 0;
+  #mayRetryAtHome = true;
   /** The credential before the present send. */
   #credential: string | undefined;
   /** Why a response has refused this caller, if one has. */
@@ -182,8 +182,8 @@ class Delivery implements Send {
 
   /** Most calls end with their first send. They are spared the large frame of the loop. */
   start(): Promise<Reply> {
-    const { near, route } = this.#cluster;
-    if (near !== undefined || this.#mustWait || route.restMs(route.pick()) > 0) {
+    const { home, route } = this.#cluster;
+    if (home !== undefined || this.#mustWait || route.restMs(route.pick()) > 0) {
       return this.#run();
     }
     return this.#prepare(0)
@@ -200,16 +200,16 @@ class Delivery implements Send {
   /** `first` is what became of the first send, if that was made already. */
   async #run(first?: Sent): Promise<Reply> {
     const { route, triage } = this.#cluster;
-    const region = this.#call.ofOperator === true ? undefined : this.#cluster.near;
+    const region = this.#call.ofOperator === true ? undefined : this.#cluster.home;
     const { timeoutMs, signal, waitMs } = this.#limits;
     const { command, leaseMs } = this.#call;
-    const nearMs = Math.min(timeoutMs / 2, (leaseMs ?? Infinity) / NEAR_PART);
-    const nearUntil = leaseMs === undefined ? Infinity : performance.now() + nearMs;
-    const found = region && (region.current ?? (await attend(region.node(nearMs), signal)));
-    const near = found !== undefined && performance.now() < nearUntil ? found : undefined;
-    this.#nearLeader = near && region?.leaderOf(near);
+    const homeMs = Math.min(timeoutMs / 2, (leaseMs ?? Infinity) / HOME_PART);
+    const homeUntil = leaseMs === undefined ? Infinity : performance.now() + homeMs;
+    const found = region && (region.current ?? (await attend(region.node(homeMs), signal)));
+    const home = found !== undefined && performance.now() < homeUntil ? found : undefined;
+    this.#homeLeader = home && region?.leaderOf(home);
     if (triage !== undefined && command === "acquire") {
-      if (near !== undefined && !triage.singles.isFull) {
+      if (home !== undefined && !triage.singles.isFull) {
         this.#singles = triage.singles;
       } else {
         const known = await triage.lookUp(this, timeoutMs / 4);
@@ -220,12 +220,12 @@ class Delivery implements Send {
       }
     }
     for (;;) {
-      this.to = this.#isRetry ? undefined : near;
+      this.to = this.#isRetry ? undefined : home;
       let restMs = this.to === undefined && first === undefined ? route.restMs(route.pick()) : 0;
       if (restMs === 0) {
         const turn = first === undefined && this.#mayTakeTurn ? await this.#takeTurn() : undefined;
         const waitLeftMs = first ? waitMs : this.#waitLeftMs;
-        const reserveMs = this.to === undefined ? 0 : Math.max(0, this.deadline - nearUntil);
+        const reserveMs = this.to === undefined ? 0 : Math.max(0, this.deadline - homeUntil);
         this.deadline -= reserveMs;
         const began = performance.now();
         let sent: Sent;
@@ -240,7 +240,7 @@ class Delivery implements Send {
         first = undefined;
         this.deadline += reserveMs;
         if (this.to !== undefined) {
-          this.#nearCostMs = Math.max(0, performance.now() - began - this.#waitMs);
+          this.#homeCostMs = Math.max(0, performance.now() - began - this.#waitMs);
         }
         const { address, event, sentAt } = sent;
         if (event.kind === "failed") {
@@ -249,7 +249,7 @@ class Delivery implements Send {
           if (this.#goesAlone(event, sent.of)) {
             continue;
           }
-          if (this.#retriesNear(address, event)) {
+          if (this.#retriesAtHome(address, event)) {
             continue;
           }
           restMs = this.#refused(address, event);
@@ -261,8 +261,8 @@ class Delivery implements Send {
           continue;
         } else {
           // A refusal alone is no reason: a region that is cut off answers duplicates.
-          if (near !== undefined && near !== address) {
-            this.#leaveNear(near);
+          if (home !== undefined && home !== address) {
+            this.#leaveHome(home);
           }
           return { status: event.status, body: event.body, unsettled: this.#unsettled, sentAt };
         }
@@ -272,7 +272,7 @@ class Delivery implements Send {
       }
       // With so little time left, the leader may never get to show that it answers.
       if (this.to !== undefined && this.deadline - performance.now() < timeoutMs / 2) {
-        this.#leaveNear(this.to);
+        this.#leaveHome(this.to);
       }
       if (this.#unsettled && this.#call.repeat === "nameless") {
         throw this.#failure();
@@ -336,11 +336,11 @@ class Delivery implements Send {
   /** Sets up the next send, and returns its lane. */
   #prepare(waitLeftMs: number, turn?: Turn): Lane {
     const { command, lane, lingers } = this.#call;
-    const { lanes, lockTurns, nearLanes, secrets } = this.#cluster;
+    const { lanes, lockTurns, homeLanes, secrets } = this.#cluster;
     this.#credential = secrets.current.credential;
     // The polls of a held record need the leader, as first attempts do.
     const chosen = this.#mustWait ? undefined : this.#singles;
-    const usual = this.to === undefined ? lanes[lane] : (chosen ?? nearLanes[lane]);
+    const usual = this.to === undefined ? lanes[lane] : (chosen ?? homeLanes[lane]);
     const waits = this.#mustWait && waitLeftMs > 0 && (turn !== undefined || !this.#waits.isFull);
     this.waits = waits;
     this.#waitMs = waits ? Math.min(waitLeftMs, turn?.ms ?? REQUEST_WAIT_MAX_MS) : 0;
@@ -397,34 +397,34 @@ class Delivery implements Send {
   }
 
   /**
-   * Whether the region's node has given its leader up, and holds a retry for the next one. After its
+   * Whether the home node has given its leader up, and holds a retry for the next one. After its
    * own timeout it names the same leader, or none if it is cut off, and a retry would take as long
    * again.
    */
-  #retriesNear(address: Address, answered: Answered): boolean {
+  #retriesAtHome(address: Address, answered: Answered): boolean {
     const { body, leader } = answered;
     const hasLostLeader =
-      leader === undefined ? this.#nearCostMs < OWN_TIMEOUT_MS : leader !== this.#nearLeader;
+      leader === undefined ? this.#homeCostMs < OWN_TIMEOUT_MS : leader !== this.#homeLeader;
     if (
       body["code"] !== "outcome_unknown" ||
       !hasLostLeader ||
       this.to === undefined ||
-      !this.#mayRetryNear ||
+      !this.#mayRetryAtHome ||
       this.#call.repeat === "nameless"
     ) {
       return false;
     }
     this.#note(address, describeAnswer(answered));
     this.#unsettled ||= this.#call.repeat !== "read";
-    this.#mayRetryNear = false;
+    this.#mayRetryAtHome = false;
     return true;
   }
 
-  /** Avoids the region's node, unless it follows a new leader: then the old one has failed. */
-  #leaveNear(node: Address): void {
-    const { near } = this.#cluster;
-    if (near?.leaderOf(node) === this.#nearLeader) {
-      near?.leave(node, this.#nearCostMs);
+  /** Avoids the home node, unless it follows a new leader: then the old one has failed. */
+  #leaveHome(node: Address): void {
+    const { home } = this.#cluster;
+    if (home?.leaderOf(node) === this.#homeLeader) {
+      home?.leave(node, this.#homeCostMs);
     }
   }
 
@@ -482,7 +482,7 @@ class Delivery implements Send {
       return;
     }
     if (!failed.sent || failed.why === SILENT) {
-      this.#cluster.near?.leave(address, this.#nearCostMs);
+      this.#cluster.home?.leave(address, this.#homeCostMs);
     }
     if (failed.why.includes(SILENT)) {
       this.#warnAt ??= performance.now();

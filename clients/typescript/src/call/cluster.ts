@@ -12,7 +12,7 @@ import type { Secrets } from "./credential.js";
 import type { Http } from "./http.js";
 import { Lane } from "./lanes.js";
 import { type Log, harmless } from "./log.js";
-import type { Near } from "./near.js";
+import type { Home } from "./home.js";
 import { Pending } from "./pending.js";
 import type { Renewer } from "./renewer.js";
 import { Turns } from "./rotation.js";
@@ -27,8 +27,8 @@ import { Triage } from "./triage.js";
 const LANES = { acquires: 8, endings: 8, heartbeats: 8, others: 16 };
 export type LaneName = keyof typeof LANES;
 type Lanes = Readonly<Record<LaneName, Lane>>;
-/** A far leader keeps a connection to the region's node busy for long, so there are more of them. */
-const NEAR_LANES = { ...LANES, acquires: 32, endings: 32 };
+/** A far leader keeps a connection to the home node busy for long, so there are more of them. */
+const HOME_LANES = { ...LANES, acquires: 32, endings: 32 };
 /** Most sends that wait at a node. */
 const WAITS = 32;
 /** The waiters that take turns get `lockConnections` divided by this number. */
@@ -88,7 +88,7 @@ export interface ClusterSettings {
   readonly route: Route;
   readonly http: Http;
   readonly secrets: Secrets;
-  readonly near: Near | undefined;
+  readonly home: Home | undefined;
   readonly heartbeatThread: Renewer | undefined;
   readonly holder: string;
   readonly timeoutMs: number;
@@ -116,8 +116,8 @@ export class Cluster {
   /** The action that the running code is part of. Only a lock or `returnEarly` starts to track it. */
   actions: Context<{ readonly isRunning: boolean }> | undefined;
   readonly lanes: Lanes;
-  /** The region's node has its own, so that neither it nor the leader holds up the other. */
-  readonly nearLanes: Lanes;
+  /** The home node has its own, so that neither it nor the leader holds up the other. */
+  readonly homeLanes: Lanes;
   readonly triage: Triage | undefined;
   readonly waits: Lane;
   readonly lockWaits: Lane;
@@ -129,7 +129,7 @@ export class Cluster {
   readonly route: Route;
   readonly http: Http;
   readonly secrets: Secrets;
-  readonly near: Near | undefined;
+  readonly home: Home | undefined;
   readonly holder: string;
   readonly timeoutMs: number;
   readonly sendTimeoutMs: number;
@@ -140,13 +140,13 @@ export class Cluster {
     this.route = settings.route;
     this.http = settings.http;
     this.secrets = settings.secrets;
-    this.near = settings.near;
+    this.home = settings.home;
     const lane = (connections: number) => new Lane(this.route, this.http, connections);
     const lanes = (sizes: typeof LANES) =>
       Object.fromEntries(Object.entries(sizes).map(([name, most]) => [name, lane(most)])) as Lanes;
     this.lanes = lanes(LANES);
-    this.nearLanes = lanes(NEAR_LANES);
-    this.triage = this.near && new Triage(this.near, lane);
+    this.homeLanes = lanes(HOME_LANES);
+    this.triage = this.home && new Triage(this.home, lane);
     this.waits = lane(WAITS);
     this.lockConnections = count(settings.lockConnections, "lockConnections");
     const forTurns = Math.ceil(this.lockConnections / TURNS_PART);

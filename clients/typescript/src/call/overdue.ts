@@ -26,7 +26,7 @@ const RETURN_MS = 5000;
 const DISTRUST_MS = 60_000;
 /** After a dial was aborted, the next dials get this multiple of its age. */
 const DIAL_GROWTH = 2.5;
-/** How long the region's node gets to hand a request back after a leader change. */
+/** How long the home node gets to hand a request back after a leader change. */
 const HOME_STAY_MS = 1000;
 /** The time between two looks at an overdue request or a dial. */
 export const LOOK_MS = 25;
@@ -263,7 +263,7 @@ export class Overdue {
   }
 
   #lookAtDial(request: Progress, now: number): [Verdict, number] {
-    // The region's node responds first even if it is cut off, and other nodes are far away.
+    // The home node responds first even if it is cut off, and other nodes are far away.
     if (this.hasRegion) {
       return ["stay", Infinity];
     }

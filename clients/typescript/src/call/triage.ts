@@ -1,5 +1,5 @@
 /**
- * Keeps the duplicates that the region's node can answer apart from first attempts.
+ * Keeps the duplicates that the home node can answer apart from first attempts.
  *
  * A batch is answered as a whole, so one new key would make all its duplicates wait for the leader.
  * A few acquires at a time go alone. The others first share a lookup, which answers the duplicates
@@ -7,11 +7,11 @@
  */
 
 import { LOOKUP_PATH, type Lane, type Send, type Sent } from "./lanes.js";
-import type { Near } from "./near.js";
+import type { Home } from "./home.js";
 
 const SINGLE_CONNECTIONS = 2;
 const LOOKUP_CONNECTIONS = 8;
-/** A node that needs longer for a read of its own state is not near. */
+/** A node that needs longer for a read of its own state is too far to be home. */
 const LOOKUP_MS = 500;
 /** After a node or a gateway has refused the route, there is no lookup for this long. */
 const REFUSED_REST_MS = 60_000;
@@ -21,18 +21,18 @@ export class Triage {
   /** For acquires that are sent alone, without a lookup. */
   readonly singles: Lane;
   readonly #lookups: Lane;
-  readonly #near: Near;
+  readonly #home: Home;
   #restsUntil = 0;
 
-  constructor(near: Near, lane: (connections: number) => Lane) {
+  constructor(home: Home, lane: (connections: number) => Lane) {
     this.singles = lane(SINGLE_CONNECTIONS);
     this.#lookups = lane(LOOKUP_CONNECTIONS);
-    this.#near = near;
+    this.#home = home;
   }
 
-  /** The answer to an acquire, if the region's node has it without the leader. */
+  /** The answer to an acquire, if the home node has it without the leader. */
   async lookUp(acquire: Send, withinMs: number): Promise<Sent | undefined> {
-    const to = this.#near.replica;
+    const to = this.#home.replica;
     const time = performance.now();
     if (to === undefined || time < this.#restsUntil) {
       return undefined;
@@ -60,7 +60,7 @@ export class Triage {
         : undefined;
     }
     if (event.kind === "failed") {
-      this.#near.forget(to);
+      this.#home.forget(to);
     } else if (NO_ROUTE.includes(event.status)) {
       this.#restsUntil = time + REFUSED_REST_MS;
     }

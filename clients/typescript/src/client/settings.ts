@@ -4,7 +4,7 @@ import { Cluster, type Event, duration } from "../call/cluster.js";
 import { Secrets, findSecrets } from "../call/credential.js";
 import { Http } from "../call/http.js";
 import { type Log, harmless } from "../call/log.js";
-import { Near } from "../call/near.js";
+import { Home } from "../call/home.js";
 import { Route } from "../call/route.js";
 import { overSockets } from "../call/sockets.js";
 import { type Fetch, type Transport, overFetch } from "../call/transport.js";
@@ -178,7 +178,7 @@ export function openCluster(
     route,
     http,
     secrets,
-    near: region === undefined ? undefined : new Near(region, route, http),
+    home: region === undefined ? undefined : new Home(region, route, http),
     holder: options.holder ?? processName().slice(0, HOLDER_CHARACTERS),
     timeoutMs: options.timeoutMs ?? TIMEOUT_MS,
     sendTimeoutMs,

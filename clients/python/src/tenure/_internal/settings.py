@@ -115,7 +115,7 @@ class Settings:
         )
         self._keeper = LeaseManager(self._cluster)
         route.probe = self._keeper.probe
-        self._cluster.liveness.start = self._cluster.route.near.start = self._keeper.run
+        self._cluster.liveness.start = self._cluster.route.home.start = self._keeper.run
         self._latest: tuple[Given | None, Options | None] = None, None
         self._places: dict[tuple[Any, ...], Any] = {}
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextvars import ContextVar
 from typing import Callable
 
-from tenure._internal.call.client import Limits
+from tenure._internal.call.delivery import Limits
 from tenure.cluster import Cluster
 from tenure.errors import Unavailable
 

@@ -35,7 +35,7 @@ ROOM = {
     Kind.QUESTION: 16,
 }
 """Most requests in flight: for each node, and waits for all nodes together."""
-NEAR_ROOM = {**ROOM, Kind.ACQUIRE: 8, Kind.HOLDER: 24}
+HOME_ROOM = {**ROOM, Kind.ACQUIRE: 8, Kind.HOLDER: 24}
 """Maximum requests in flight to the node of the client's region, whose writes take a round trip
 over the WAN."""
 _UNQUEUED = WAITS | {Kind.SINGLE, Kind.QUESTION}
@@ -142,10 +142,10 @@ def lock_wait_room(kind: Kind = Kind.LOCK_WAIT) -> int:
 class Lane:
     """The sends of one kind to one node."""
 
-    def __init__(self, kind: Kind, is_near: bool = False) -> None:
+    def __init__(self, kind: Kind, is_home: bool = False) -> None:
         self.kind = kind
         self.flying: set[Bundle] = set()
-        self._most = (NEAR_ROOM if is_near else ROOM)[kind]
+        self._most = (HOME_ROOM if is_home else ROOM)[kind]
         if kind in (Kind.LOCK_WAIT, Kind.LOCK_TURN):
             self._most = lock_wait_room(kind)
         self.queue: dict[Send, None] = {}
@@ -221,8 +221,8 @@ class Lanes:
     def of(self, send: Send) -> Lane:
         """The lane of a send."""
         kind = send.kind
-        name = (kind, None, False) if kind in WAITS else (kind, send.address, send.is_near)
-        return self.all.get(name) or self.all.setdefault(name, Lane(kind, send.is_near))
+        name = (kind, None, False) if kind in WAITS else (kind, send.address, send.is_home)
+        return self.all.get(name) or self.all.setdefault(name, Lane(kind, send.is_home))
 
     def enter(self, send: Send) -> Lane:
         """Queues a send. Some kinds do not queue, because those before them may take long."""

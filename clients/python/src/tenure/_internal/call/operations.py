@@ -18,7 +18,8 @@ from typing import Any, Callable, TypeVar
 from urllib.parse import quote, urlencode
 
 from tenure import clock
-from tenure._internal.call.client import (
+from tenure._internal.call.cut_off import refuse_if_cut_off
+from tenure._internal.call.delivery import (
     ANSWERS,
     Limits,
     Repeat,
@@ -28,11 +29,10 @@ from tenure._internal.call.client import (
     deliver,
     first_send,
 )
-from tenure._internal.call.cut_off import refuse_if_cut_off
 from tenure._internal.call.http1 import Response
 from tenure._internal.call.lanes import lock_wait_room
-from tenure._internal.call.rotation import Rotation
 from tenure._internal.call.steps import Call, Kind, Send
+from tenure._internal.call.turns import Turns
 from tenure._internal.value.defaults import REQUEST_WAIT_MAX
 from tenure.answers import (
     Abandoned,
@@ -122,7 +122,7 @@ class _Acquiring(Request):
         self.liveness = cluster.liveness
         if type(command) is AcquireLock:
             self.wait_kind = Kind.LOCK_WAIT
-            self.rotation = Rotation(id(cluster), lock_wait_room(Kind.LOCK_TURN))
+            self.turns = Turns(id(cluster), lock_wait_room(Kind.LOCK_TURN))
 
     def body(self, wait: float) -> dict[str, Any]:
         # Each send of a long wait expires by itself, so that a withdrawal soon becomes final.
@@ -258,8 +258,8 @@ def _command(
         try:
             return settle(cluster, command, (yield from deliver(request, route, limits, send)))
         finally:
-            if request.rotation is not None:
-                request.rotation.leave()
+            if request.turns is not None:
+                request.turns.leave()
     except OutcomeUnknown as unknown:
         if isinstance(command, Acquire):
             unknown.attempt = command.attempt
@@ -376,7 +376,7 @@ def purge(cluster: Cluster, limit: int | None, limits: Limits) -> Call[Purged]:
     """Deletes purgeable records. After an unknown outcome it is not sent again, because it has
     neither attempt nor token."""
     body = {} if limit is None else {"limit": limit}
-    request = Request("POST", "/v1/purge", body, Repeat.NAMELESS, near=False)
+    request = Request("POST", "/v1/purge", body, Repeat.NAMELESS, prefers_home=False)
     reply = yield from deliver(request, cluster.route, limits)
     try:
         deleted, more = reply.body["deleted"], reply.body["more"]
@@ -393,14 +393,14 @@ def page(
     given = {name: value for name, value in query.items() if value is not None}
     # The node refuses what is not UTF-8, in its own words.
     path += "?" + urlencode(given, errors="surrogatepass", quote_via=quote)
-    request = Request("GET", path, None, Repeat.READ, near=False)
+    request = Request("GET", path, None, Repeat.READ, prefers_home=False)
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _page)
 
 
 def status(cluster: Cluster, limits: Limits) -> Call[ClusterStatus]:
     """Asks one node what it knows of its cluster."""
-    request = Request("GET", "/v1/cluster", None, Repeat.READ, near=False)
+    request = Request("GET", "/v1/cluster", None, Repeat.READ, prefers_home=False)
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _status)
 
@@ -412,7 +412,7 @@ def erase(cluster: Cluster, what: dict[str, Any], limits: Limits) -> Call[Erased
     a later run. The others may be, because their page token says when the erase began.
     """
     body = dict(what)
-    request = Request("POST", "/v1/erase", body, Repeat.NAMELESS, near=False)
+    request = Request("POST", "/v1/erase", body, Repeat.NAMELESS, prefers_home=False)
     deleted = kept = 0
     while True:
         try:

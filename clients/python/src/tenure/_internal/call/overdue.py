@@ -11,7 +11,7 @@ import math
 from typing import Any, Protocol
 
 from tenure import clock
-from tenure._internal.call.client import move_on
+from tenure._internal.call.delivery import move_on
 from tenure._internal.call.http1 import Response
 from tenure._internal.call.liveness import Liveness
 from tenure._internal.call.route import Address, Route
@@ -34,7 +34,7 @@ PARKED = 0.8
 RETURN = 5.0
 """For how many seconds a node that names the previous leader may merely be behind."""
 HOME_STAY = 1.0
-"""For how many seconds the region's node gets to hand a request back after a leader change."""
+"""For how many seconds the home node gets to hand a request back after a leader change."""
 SILENT = NoAnswer(True, "the node is silent")
 _SLOW = NoAnswer(False, "unreachable: it is slow to connect, and another node responds")
 _NEW_LEADER = "the leader changed while the response was overdue"
@@ -140,8 +140,8 @@ class Overdue:
         if began > self._answered_since and response.status < 500:
             self._answered_since = began
         leader = response.headers.get("x-tenure-leader", "").lower()
-        if leader and target.address == self._cluster.route.near.node:
-            self._cluster.route.near.leader = leader
+        if leader and target.address == self._cluster.route.home.node:
+            self._cluster.route.home.leader = leader
         # The header has no term, so a response from before the last change may be outdated.
         if not leader or leader == self._leader or began < self._changed_at:
             return
@@ -169,7 +169,7 @@ class Overdue:
     def dial_limit(self) -> float:
         """The seconds that a dial may take. If responses are slow, so is each step of a dial, and
         one must get to finish. A client with a region aborts no dial, so it needs the timeout."""
-        is_slow = self.after == OVERDUE_MAX and not self._cluster.route.near.region
+        is_slow = self.after == OVERDUE_MAX and not self._cluster.route.home.region
         return self._cluster.dial_timeout * (SLOW_DIAL_TIMEOUTS if is_slow else 1)
 
     def look_at_dial(self, send: Send, peer: Peer) -> float | NoAnswer:
@@ -186,7 +186,7 @@ class Overdue:
             return slow - age
         peer.target.overdue_at = now
         # With a region, the fastest node to connect may be one that is cut off from the leader.
-        if send.kind in _CHECKS or self._cluster.route.near.region:
+        if send.kind in _CHECKS or self._cluster.route.home.region:
             return math.inf
         if self._answered_since > peer.dialled_at and not self._leads(address):
             # If all dials have become slower, one must get to finish.
@@ -216,7 +216,7 @@ class Overdue:
         is_older = began < self._changed_at or (peer.dialled_at < self._changed_at and not leads)
         # If nothing has overtaken the request, a new connection would be slow, too.
         is_overtaken = self._answered_since - began >= self.after
-        stays_home = send.is_near and now < max(began, self._changed_at) + HOME_STAY
+        stays_home = send.is_home and now < max(began, self._changed_at) + HOME_STAY
         if is_older and is_overtaken and not stays_home:
             self._dropped_at = self._changed_at
             return NoAnswer(True, _NEW_LEADER, keeps_address=leads)

@@ -12,8 +12,8 @@ from typing import Callable, NamedTuple
 
 from tenure import clock as time  # tests replace it under this name
 from tenure._internal.call.credential import Watched
+from tenure._internal.call.home import Home
 from tenure._internal.call.inputs import items, trim
-from tenure._internal.call.near import Near
 from tenure.errors import InvalidArgument
 
 HINT_REST = 1.0
@@ -104,7 +104,7 @@ class Route:
         tls: bool = False,
         region: str | None = None,
     ) -> None:
-        self.near: Near[Address] = Near(region)
+        self.home: Home[Address] = Home(region)
         self.has_responded = False
         """Whether a node of the cluster has ever responded."""
         self.credential_file: Watched[str] | None = None
@@ -146,9 +146,9 @@ class Route:
         """Whether both have an endpoint in common, and so lead to one cluster."""
         return not set(self._endpoints).isdisjoint(other._endpoints)
 
-    def maybe_near(self) -> list[Address]:
+    def maybe_home(self) -> list[Address]:
         """The endpoints that may be in the client's region."""
-        return [known for known in self._endpoints if known not in self.near.elsewhere]
+        return [known for known in self._endpoints if known not in self.home.elsewhere]
 
     def other_than(self, address: Address) -> list[Address]:
         """The addresses of the other endpoints."""

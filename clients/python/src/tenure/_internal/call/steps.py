@@ -38,9 +38,9 @@ class Kind(enum.IntEnum):
     OTHER = enum.auto()
     HEARTBEAT = enum.auto()
     SINGLE = enum.auto()
-    """An acquire for the region's node. It shares no request, because it may be a duplicate."""
+    """An acquire for the home node. It shares no request, because it may be a duplicate."""
     LOOKUP = enum.auto()
-    """An acquire that the region's node answers only if it needs no leader. It changes nothing."""
+    """An acquire that the home node answers only if it needs no leader. It changes nothing."""
     QUESTION = enum.auto()
     """A request for ``/livez`` while a response is overdue. Its response names the leader."""
 
@@ -111,7 +111,7 @@ class Send:
         self.op: str | None = None
         """The name of the command in a batch, if it may be part of one."""
         self.trace: str | None = None
-        self.is_near = False
+        self.is_home = False
         """Whether it goes to the node of the client's region."""
         self.queues = False
         """Whether ``deadline`` moves while the client itself holds this send up."""

@@ -8,7 +8,7 @@ from typing import Any, Callable, NoReturn, Union, cast
 
 from tenure import clock
 from tenure._internal.call import unpatched
-from tenure._internal.call.client import Limits, is_outage, root_of
+from tenure._internal.call.delivery import Limits, is_outage, root_of
 from tenure._internal.call.steps import Call, Pause
 from tenure._internal.idempotency.outage import PROBE_EVERY, Outage
 from tenure._internal.idempotency.places import Name, Places, Waiter

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tenure import clock
 from tenure._internal.call import operations
-from tenure._internal.call.client import is_outage
+from tenure._internal.call.delivery import is_outage
 from tenure._internal.call.steps import Call, Pause
 from tenure._internal.lease.background import LeaseManager
 from tenure.errors import TenureError

@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Any
 
 from tenure._internal.call import operations
-from tenure._internal.call.client import is_outage, root_of
+from tenure._internal.call.delivery import is_outage, root_of
 from tenure._internal.call.operations import PAYLOAD_BYTES
 from tenure._internal.call.steps import Call, Pause
 from tenure._internal.call.trace import UNWATCHED, Headers, Watch

@@ -7,7 +7,7 @@ from functools import partial
 
 from tenure import clock
 from tenure._internal.call import operations
-from tenure._internal.call.client import Limits
+from tenure._internal.call.delivery import Limits
 from tenure._internal.call.steps import Call, Send, T
 from tenure._internal.lease.ending import Cause, Ending
 from tenure._internal.lease.hold import Holding, LeaseManager, key_of

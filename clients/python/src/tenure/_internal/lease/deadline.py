@@ -12,7 +12,7 @@ import os
 from typing import Protocol
 
 from tenure import clock
-from tenure._internal.call.client import Limits
+from tenure._internal.call.delivery import Limits
 from tenure._internal.value.defaults import HEARTBEATS, MARGIN_PART
 from tenure.answers import Acquired
 from tenure.commands import Duration, seconds

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from tenure._internal.call import operations
-from tenure._internal.call.client import Repeat, Request, deliver
+from tenure._internal.call.delivery import Repeat, Request, deliver
 from tenure._internal.call.lanes import BATCH_COMMANDS
 from tenure._internal.call.steps import Call, Kind, as_long_as
 from tenure._internal.lease.deadline import definite_loss

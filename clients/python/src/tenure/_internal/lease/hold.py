@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Callable, Protocol
 
 from tenure import clock
 from tenure._internal.call import operations, unpatched
-from tenure._internal.call.client import Limits, encode
+from tenure._internal.call.delivery import Limits, encode
 from tenure._internal.call.steps import Call, Pause, T, as_long_as
 from tenure._internal.lease.deadline import Flag, LeaseDeadline, definite_loss
 from tenure._internal.lease.ending import Cause, Ending

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from tenure import clock
 from tenure._internal.call import unpatched
-from tenure._internal.call.client import Limits
+from tenure._internal.call.delivery import Limits
 from tenure._internal.call.steps import Call
 from tenure._internal.lease import blocks
 from tenure._internal.lease.ending import NEVER_MS, Cause

@@ -10,7 +10,7 @@ from typing import Any, Callable, Protocol, runtime_checkable
 
 from tenure import clock
 from tenure._internal.call import operations
-from tenure._internal.call.client import Limits, may_commit
+from tenure._internal.call.delivery import Limits, may_commit
 from tenure._internal.call.steps import Call, NoAnswer, Pause, Send, T
 from tenure._internal.value.defaults import LEASE, PAUSE_MAX
 from tenure.cluster import Cluster

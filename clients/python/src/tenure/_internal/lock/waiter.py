@@ -7,7 +7,7 @@ import math
 
 from tenure import clock
 from tenure._internal.call import operations
-from tenure._internal.call.client import is_outage, root_of
+from tenure._internal.call.delivery import is_outage, root_of
 from tenure._internal.call.fifo import Turn
 from tenure._internal.call.lanes import lock_wait_room
 from tenure._internal.call.steps import Call, NoAnswer, Pause

@@ -1,5 +1,5 @@
 /**
- * The nearest node of the client's region.
+ * The home node: the nearest node of the client's region.
  *
  * That node may know the result of a duplicate, and learns of a commit before the leader could tell
  * it. So it gets the first send of each call, except an operator's. Retries go to the leader.
@@ -10,7 +10,7 @@ import type { Http } from "./http.js";
 import type { Address, Route } from "./route.js";
 import { within } from "./timers.js";
 
-/** A node that needs longer for its first answer is not near. */
+/** A node that needs longer for its first answer is too far to be home. */
 const PROBE_MS = 500;
 /** The limits of the time for which a node is avoided. It doubles while the node keeps failing. */
 const REST_MIN_MS = 1000;
@@ -50,7 +50,7 @@ export class Avoidance {
   }
 }
 
-export class Near {
+export class Home {
   readonly #region: string;
   readonly #route: Route;
   readonly #http: Http;

@@ -17,7 +17,7 @@ LONGEST, SHORTEST = 1.0, 0.02
 """The bounds of one turn, in seconds."""
 
 
-class Rotation:
+class Turns:
     """The turns of one waiter. The waiters with the same ``name`` share so many ``sockets``."""
 
     def __init__(self, name: Hashable, sockets: int) -> None:

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// probeTimeout is how soon a node must answer to count as near.
+	// probeTimeout is how soon a node must answer to count as home.
 	probeTimeout = 500 * time.Millisecond
 	// The limits of the time for which a node is avoided. It doubles while the node keeps failing.
 	restMin, restMax = time.Second, 30 * time.Second
@@ -23,17 +23,18 @@ const (
 	ownTimeout = 2900 * time.Millisecond
 	// An extend waits for the node for at most this part of its lease, the search included. The
 	// rest must last for a new connection to a far leader.
-	nearPart = 5
+	homePart = 5
 )
 
-// near knows the nearest node of the client's region. That node may know the result of a duplicate,
-// and learns of a commit before the leader could tell it. So it gets the first send of a call.
-type near struct {
+// home tracks the home node: the nearest node of the client's region. That node may know the result
+// of a duplicate, and learns of a commit before the leader could tell it. So it gets the first send
+// of a call.
+type home struct {
 	cluster  *Cluster
 	searched chan struct{} // closed after the first search
 	once     sync.Once
 	slots    chan struct{} // one for each acquire that goes alone
-	// commitsLocally means that the node leads a near quorum, so that a lookup gains nothing.
+	// commitsLocally means that the node leads a nearby quorum, so that a lookup gains nothing.
 	commitsLocally atomic.Bool
 	nextLookup     atomic.Int64 // the earliest time for one, on the clock of leases
 
@@ -89,88 +90,88 @@ func (v visit) hasLostLeader(named string) bool {
 }
 
 // find returns the node, or the zero Address. It waits only for the first search.
-func (n *near) find(ctx context.Context, timeout time.Duration) (found visit, isStalled bool) {
-	n.mu.Lock()
-	if (n.node == Address{} || n.isStalled) && n.avoidance.beginSearch(time.Now()) {
-		go n.search(n.avoidance.rest > 0)
+func (h *home) find(ctx context.Context, timeout time.Duration) (found visit, isStalled bool) {
+	h.mu.Lock()
+	if (h.node == Address{} || h.isStalled) && h.avoidance.beginSearch(time.Now()) {
+		go h.search(h.avoidance.rest > 0)
 	}
-	n.mu.Unlock()
+	h.mu.Unlock()
 	select {
-	case <-n.searched:
+	case <-h.searched:
 	default:
 		select {
-		case <-n.searched:
+		case <-h.searched:
 		case <-ctx.Done():
 		case <-time.After(timeout):
 		}
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return visit{node: n.node, leader: n.leader, began: clock.Now()}, n.isStalled
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return visit{node: h.node, leader: h.leader, began: clock.Now()}, h.isStalled
 }
 
 // named notes the leader that a response of any node has named.
-func (n *near) named(from Address, leader string) {
-	if n == nil || leader == "" {
+func (h *home) named(from Address, leader string) {
+	if h == nil || leader == "" {
 		return
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.node == from {
-		n.leader = leader
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.node == from {
+		h.leader = leader
 	}
 }
 
 // stall sends only lookups to a node until the next search. If the node follows a new leader, the old
 // one has failed, and the node stays.
-func (n *near) stall(v visit) {
-	if n == nil || v.node == (Address{}) {
+func (h *home) stall(v visit) {
+	if h == nil || v.node == (Address{}) {
 		return
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.node == v.node && n.leader == v.leader && !n.isStalled {
-		n.commitsLocally.Store(false)
-		n.isStalled = true
-		n.avoidance.leave(v.cost, time.Now())
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.node == v.node && h.leader == v.leader && !h.isStalled {
+		h.commitsLocally.Store(false)
+		h.isStalled = true
+		h.avoidance.leave(v.cost, time.Now())
 	}
 }
 
 // leave sends nothing to a node until the next search.
-func (n *near) leave(node Address) {
-	if n == nil || node == (Address{}) {
+func (h *home) leave(node Address) {
+	if h == nil || node == (Address{}) {
 		return
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.node != node {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.node != node {
 		return
 	}
-	if n.node = (Address{}); !n.isStalled {
-		n.avoidance.leave(0, time.Now())
+	if h.node = (Address{}); !h.isStalled {
+		h.avoidance.leave(0, time.Now())
 	}
 }
 
 // search asks all endpoints at once. The first node of the region that answers is the nearest.
 // A node that is still cut off names no leader and would hold completes, so a return needs a leader.
-func (n *near) search(isReturn bool) {
-	defer n.once.Do(func() { close(n.searched) })
-	found := make(chan result, len(n.cluster.Endpoints))
-	for index := range n.cluster.Endpoints {
-		go func() { found <- n.probe(index) }()
+func (h *home) search(isReturn bool) {
+	defer h.once.Do(func() { close(h.searched) })
+	found := make(chan result, len(h.cluster.Endpoints))
+	for index := range h.cluster.Endpoints {
+		go func() { found <- h.probe(index) }()
 	}
-	for range n.cluster.Endpoints {
-		if r := <-found; r.region == n.cluster.Region && (r.leader != "" || !isReturn) {
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			n.node, n.leader, n.isStalled, n.avoidance.foundAt = r.node, r.leader, false, time.Now()
+	for range h.cluster.Endpoints {
+		if r := <-found; r.region == h.cluster.Region && (r.leader != "" || !isReturn) {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			h.node, h.leader, h.isStalled, h.avoidance.foundAt = r.node, r.leader, false, time.Now()
 			return
 		}
 	}
 }
 
-func (n *near) probe(index int) result {
-	c := n.cluster
+func (h *home) probe(index int) result {
+	c := h.cluster
 	node := c.route.httpOf(index)
 	r := c.probe(context.Background(), node, probeTimeout)
 	if behind := c.route.httpOf(index); behind != node {

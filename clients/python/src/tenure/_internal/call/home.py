@@ -1,4 +1,4 @@
-"""The nearest node of the client's region.
+"""The home node: the nearest node of the client's region.
 
 That node may know the result of a duplicate, and learns of a commit before the leader could tell
 it. So it gets the first send of each call, except an operator's. Retries go to the leader.
@@ -15,7 +15,7 @@ from tenure import clock
 from tenure.errors import InvalidArgument
 
 PROBE = 0.5
-"""A node that needs more seconds than this for its first answer is not near."""
+"""A node that needs more seconds than this for its first answer is too far to be home."""
 REST_MIN, REST = 1.0, 30.0
 """The limits of the seconds for which a node is avoided. They double while it keeps failing."""
 SEARCH_GAP = 10.0
@@ -31,7 +31,7 @@ must last for a new connection to a far leader."""
 Node = TypeVar("Node")
 
 
-class Near(Generic[Node]):
+class Home(Generic[Node]):
     """What a client knows of its region. Threads share it."""
 
     def __init__(self, region: str | None) -> None:

@@ -74,8 +74,8 @@ func TestARetrySkipsALeaderThatHasNotRespondedWhileHomeHeldTheRequest(t *testing
 		}
 		c := New(Settings{Endpoints: endpoints, Region: "eu", DialTimeout: time.Minute})
 		// On a busy machine, a search could miss the node.
-		c.near.node = endpoints[0]
-		close(c.near.searched)
+		c.home.node = endpoints[0]
+		close(c.home.searched)
 		reply, failure := c.Do(t.Context(), &Call{Op: OpRelease, Timeout: 20 * time.Second, SendTimeout: 20 * time.Second})
 		if failure != nil {
 			t.Fatal(failure.Obstacle)

@@ -12,13 +12,13 @@ from typing import Any, Callable, NamedTuple
 
 from tenure import clock
 from tenure._internal.call import handshake
+from tenure._internal.call.home import LEASE_PART, OWN_TIMEOUT, PROBE
 from tenure._internal.call.http1 import Response
 from tenure._internal.call.liveness import Liveness
-from tenure._internal.call.near import LEASE_PART, OWN_TIMEOUT, PROBE
-from tenure._internal.call.rotation import Rotation
 from tenure._internal.call.route import Address, Route
 from tenure._internal.call.steps import Call, Event, Kind, NoAnswer, Pause, Returned, Send
 from tenure._internal.call.trace import traceparent
+from tenure._internal.call.turns import Turns
 from tenure._internal.value.defaults import PAUSE_MAX, PAUSE_MIN, REQUEST_WAIT_MAX
 from tenure.errors import (
     Forbidden,
@@ -43,9 +43,9 @@ DEFECTS = 2
 POLL_MAX = 1.0
 """Longest pause of a waiting call that has found no room among the waits, in seconds."""
 SEARCH_POLL = 0.002
-"""Seconds between two looks at the first search for the region's node."""
+"""Seconds between two looks at the first search for the home node."""
 BULK_PART = 0.4
-"""A batch of ``once_many`` waits for the region's node for this part of its timeout. If the region
+"""A batch of ``once_many`` waits for the home node for this part of its timeout. If the region
 is cut off, the rest is for the duplicates in it."""
 _BATCHED = frozenset([Kind.ACQUIRE, Kind.HOLDER, Kind.HEARTBEAT])
 
@@ -73,8 +73,8 @@ class Limits(NamedTuple):
 
 
 class Request:
-    """A request whose body is the same for each send. An operator's is not ``near``: it is not for
-    the node of the client's region."""
+    """A request whose body is the same for each send. An operator's request has no
+    ``prefers_home``, so it skips the home node."""
 
     op: str | None = None
     """The name of the command in a batch, if it may share one."""
@@ -91,7 +91,7 @@ class Request:
     unwanted: Callable[[Send], None] | None = None
     liveness: Liveness | None = None
     """Keeps a wait that has left one node from choosing a frozen one."""
-    rotation: Rotation | None = None
+    turns: Turns | None = None
     """For a wait that keeps its position at the node. The caller of :func:`deliver` leaves it."""
 
     def __init__(
@@ -101,13 +101,13 @@ class Request:
         body: dict[str, Any] | None,
         repeat: Repeat,
         *,
-        near: bool = True,
+        prefers_home: bool = True,
     ) -> None:
         self.method = method
         self.path = path
         self.members = body
         self.repeat = repeat
-        self.near = near
+        self.prefers_home = prefers_home
 
     def body(self, wait: float) -> dict[str, Any] | None:
         """The body of a send that may wait for this many seconds."""
@@ -151,7 +151,7 @@ def first_send(
     address, rest = route.pick()
     timeout, budget, wait, queues = limits
     whole = wait + timeout
-    if route.near.region or rest > 0 or whole <= 0 or budget <= 0:
+    if route.home.region or rest > 0 or whole <= 0 or budget <= 0:
         return None
     body = encode(members)
     send = Send(kind, address, "POST", f"/v1/{op}", body, budget if budget < whole else whole)
@@ -187,8 +187,8 @@ class _Try:
     address: Address
     rest: float
     """The pause that the node has asked for."""
-    is_near: bool
-    """Whether it was chosen for the node of the client's region."""
+    is_home: bool
+    """Whether it was chosen for the home node."""
     began: float = 0.0
     wait_left: float = 0.0
     """How much longer the call may wait for the record."""
@@ -218,20 +218,20 @@ class _Delivery:
         self._has_left = False
         """Whether the call has left a node, and no other has decided since."""
 
-        # The node of the client's region.
-        self._near: Address | None = None
-        self._next_near: Address | None = None
-        """The region's node, if the next try goes there."""
-        self._near_until = math.inf
+        # The home node.
+        self._home: Address | None = None
+        self._next_home: Address | None = None
+        """The home node, if the next try goes there."""
+        self._home_until = math.inf
         if request.lease is not None:
-            self._near_until = began + min(limits.timeout / 2, request.lease / LEASE_PART)
-        self._near_kind = request.kind
+            self._home_until = began + min(limits.timeout / 2, request.lease / LEASE_PART)
+        self._home_kind = request.kind
         self._may_look_up = False
-        self._near_leader = ""
+        self._home_leader = ""
         """The leader that this node had named when the call began."""
-        self._near_cost = 0.0
+        self._home_cost = 0.0
         """How long the call has waited for this node."""
-        self._may_retry_near = True
+        self._may_retry_home = True
 
         # What the error will say.
         self._unsettled = self._is_denied = False
@@ -240,7 +240,7 @@ class _Delivery:
         self._obstacles: dict[Address, str] = {}
 
     def run(self) -> Call[Reply]:
-        yield from self._find_near()
+        yield from self._find_home()
         while True:
             longest = yield from self._take_turn()
             this = self._choose_node()
@@ -252,35 +252,35 @@ class _Delivery:
             if step is _Next.GIVE_UP or (step is _Next.PAUSE and not (yield from self._rest(this))):
                 raise self._failure()
 
-    def _find_near(self) -> Call[None]:
-        request, near = self._request, self._route.near
-        if not request.near:
+    def _find_home(self) -> Call[None]:
+        request, home = self._request, self._route.home
+        if not request.prefers_home:
             return
-        if near.region and near.begin_search():
+        if home.region and home.begin_search():
             _search(self._route)
-        until = min(self._began + self._limits.timeout / 2, self._near_until)
-        while near.region and near.is_awaited() and clock.monotonic() < until:
+        until = min(self._began + self._limits.timeout / 2, self._home_until)
+        while home.region and home.is_awaited() and clock.monotonic() < until:
             yield Pause(SEARCH_POLL)
-        self._near = self._next_near = near.node
-        self._near_leader = near.leader
+        self._home = self._next_home = home.node
+        self._home_leader = home.leader
         # A duplicate must share no request or queue with a first attempt that crosses the WAN.
-        self._may_look_up = self._near is not None and request.op == "acquire"
+        self._may_look_up = self._home is not None and request.op == "acquire"
         if self._may_look_up and not request.is_bulk:
-            self._near_kind = Kind.SINGLE
+            self._home_kind = Kind.SINGLE
 
     def _take_turn(self) -> Call[float]:
         """Returns for how long the next send may wait at the node."""
-        rotation = self._request.rotation
-        if not self._is_crowded or rotation is None:
+        turns = self._request.turns
+        if not self._is_crowded or turns is None:
             return REQUEST_WAIT_MAX
-        return (yield from rotation.wait(max(0.0, self._waits_until - clock.monotonic())))
+        return (yield from turns.wait(max(0.0, self._waits_until - clock.monotonic())))
 
     def _choose_node(self) -> _Try:
-        near, self._next_near = self._next_near, None
-        address, rest = self._route.pick() if near is None else (near, 0.0)
+        home, self._next_home = self._next_home, None
+        address, rest = self._route.pick() if home is None else (home, 0.0)
         if self._sent is not None:
             address, rest = self._sent.address, 0.0
-        return _Try(address, rest, near is not None)
+        return _Try(address, rest, home is not None)
 
     def _must_skip(self, this: _Try) -> Call[bool]:
         """Whether the node has asked for a pause, or would keep a wait in silence."""
@@ -300,11 +300,11 @@ class _Delivery:
         this.began = now = clock.monotonic() if self._sent is None else self._began
         this.wait_left = max(0.0, self._waits_until - now)
         this.wait = min(this.wait_left, longest) if self._parks else 0.0
-        this.is_hurried = this.is_near and self._near_until < self._deadline
-        this.until = self._near_until if this.is_hurried else self._deadline
+        this.is_hurried = this.is_home and self._home_until < self._deadline
+        this.until = self._home_until if this.is_hurried else self._deadline
         this.budget = min(this.wait + self._limits.send_timeout, this.until - now)
         if this.budget <= 0 and this.is_hurried:
-            self._near = None
+            self._home = None
             return _Next.RETRY_NOW
         if this.budget <= 0:
             return _Next.GIVE_UP
@@ -321,13 +321,13 @@ class _Delivery:
         else:
             send = self._send_for(this)
             event = yield send
-        if self._request.rotation is not None:
-            self._request.rotation.leave()
+        if self._request.turns is not None:
+            self._request.turns.leave()
             self._is_crowded = event is Returned.FULL and send.kind is Kind.LOCK_WAIT
             if self._is_crowded:
                 return _Next.RETRY_NOW
-        if this.is_near:
-            self._near_cost = max(0.0, clock.monotonic() - this.began - this.wait)
+        if this.is_home:
+            self._home_cost = max(0.0, clock.monotonic() - this.began - this.wait)
         self._has_left |= not isinstance(event, Returned)
         self._deadline += send.deadline - this.until
         self._excuse_delay(send.ended_at)
@@ -346,7 +346,7 @@ class _Delivery:
     def _send_for(self, this: _Try) -> Send:
         request = self._request
         body = request.encoded(this.wait)
-        kind = self._near_kind if this.is_near else request.kind
+        kind = self._home_kind if this.is_home else request.kind
         if this.wait > 0:
             kind = Kind.LOCK_TURN if self._is_crowded else request.wait_kind
         elif body is not None and len(body) > LARGE_BYTES and request.lease is None:
@@ -354,7 +354,7 @@ class _Delivery:
         send = Send(kind, this.address, request.method, request.path, body, this.budget, this.until)
         if kind in _BATCHED and not self._is_alone:
             send.op = request.op
-        send.trace, send.unwanted, send.is_near = self._trace, request.unwanted, this.is_near
+        send.trace, send.unwanted, send.is_home = self._trace, request.unwanted, this.is_home
         send.queues = self._limits.queues and not this.is_hurried
         send.is_repeatable = request.repeat is not Repeat.NAMELESS and not request.has_acquire
         return send
@@ -365,20 +365,20 @@ class _Delivery:
             self._deadline += max(0.0, clock.monotonic() - since)
 
     def _try_lookup(self, this: _Try, send: Send, event: Event) -> Call[Reply | _Next | None]:
-        """Asks the region's node whether the acquire is a duplicate. None if ``event`` counts."""
+        """Asks the home node whether the acquire is a duplicate. None if ``event`` counts."""
         looked_at = clock.monotonic()
         known = yield from _look_up(self._request, this.address, self._trace, self._deadline)
         if known is not None:
             return Reply(known.status, known.document(), may_commit(event), send.sent_at)
         self._excuse_delay(looked_at)
-        self._near_kind = Kind.ACQUIRE
+        self._home_kind = Kind.ACQUIRE
         if event is not Returned.FULL:
             return None
-        self._next_near = this.address
+        self._next_home = this.address
         return _Next.RETRY_NOW
 
     def _on_response(self, this: _Try, send: Send, response: Response) -> Reply | _Next:
-        request, address, near = self._request, this.address, self._near
+        request, address, home = self._request, this.address, self._home
         self._route.heard(response.headers.get("x-tenure-leader"))
         if self._limits.wait and request.liveness is not None:
             request.liveness.heard(address, response)
@@ -387,14 +387,14 @@ class _Delivery:
         is_answer = response.status == 200 or code in ANSWERS
         if is_answer and not request.goes_on(body, this.wait_left > this.wait):
             # A refusal alone is no reason: a region that is cut off answers duplicates.
-            if near != address:
-                self._leave_near()
+            if home != address:
+                self._leave_home()
             return Reply(response.status, body, self._unsettled, send.sent_at)
         self._obstacles[address] = f"it answered {response.status} {code or 'without a code'}"
         if not is_answer:
             return self._on_problem(this, send, response, code)
         self._pause, self._has_left = PAUSE_MIN, False
-        self._next_near = near if near == address else None
+        self._next_home = home if home == address else None
         if self._parks or code == "too_late":
             return _Next.PAUSE
         self._parks = True
@@ -423,7 +423,7 @@ class _Delivery:
             self._defects += code == "internal"
             self._unsettled |= repeat is not Repeat.READ
             if code == "outcome_unknown" and self._has_lost_leader(this, response):
-                self._next_near, self._may_retry_near = this.address, False
+                self._next_home, self._may_retry_home = this.address, False
             else:
                 self._route.leave(this.address)
         else:
@@ -431,25 +431,25 @@ class _Delivery:
         return _Next.PAUSE
 
     def _has_lost_leader(self, this: _Try, response: Response) -> bool:
-        """Whether the region's node has given its leader up, and holds a retry for the next one.
+        """Whether the home node has given its leader up, and holds a retry for the next one.
         After its own timeout it names the same leader, or none if it is cut off, and a retry would
         take as long again."""
         named = response.headers.get("x-tenure-leader", "").lower()
-        has_lost = named != self._near_leader if named else self._near_cost < OWN_TIMEOUT
-        return this.is_near and self._may_retry_near and has_lost
+        has_lost = named != self._home_leader if named else self._home_cost < OWN_TIMEOUT
+        return this.is_home and self._may_retry_home and has_lost
 
-    def _leave_near(self) -> None:
-        """Avoids the region's node, unless it follows a new leader: then the old one has failed."""
-        near = self._route.near
-        if self._near is not None and near.leader == self._near_leader:
-            near.leave(self._near, self._near_cost)
+    def _leave_home(self) -> None:
+        """Avoids the home node, unless it follows a new leader: then the old one has failed."""
+        home = self._route.home
+        if self._home is not None and home.leader == self._home_leader:
+            home.leave(self._home, self._home_cost)
 
     def _on_return(self, this: _Try, event: Returned) -> Call[_Next]:
         self._is_alone |= event is Returned.ALONE
-        self._next_near = this.address if this.is_near and event is not Returned.AGAIN else None
+        self._next_home = this.address if this.is_home and event is not Returned.AGAIN else None
         self._obstacles.setdefault(this.address, "no response")
         if event is Returned.FULL:
-            self._near_kind = self._request.kind
+            self._home_kind = self._request.kind
             self._parks, self._poll = False, min(self._poll * 2, POLL_MAX)
             yield Pause(min(_jittered(self._poll), this.wait_left))
         return _Next.RETRY_NOW
@@ -457,7 +457,7 @@ class _Delivery:
     def _on_no_answer(self, address: Address, event: NoAnswer) -> Call[_Next]:
         self._unsettled |= event.sent and self._request.repeat is not Repeat.READ
         if not event.sent:
-            self._route.near.leave(address, self._near_cost)
+            self._route.home.leave(address, self._home_cost)
         found = yield from move_on(address, event, self._route, self._deadline)
         # The last send may have had no time. Then an earlier obstacle says more.
         if not self._obstacles or clock.monotonic() < self._deadline:
@@ -468,8 +468,8 @@ class _Delivery:
         """Pauses before the next try. Returns False if there can be none."""
         # With so little time left, the leader may never get to show that it answers.
         is_late = self._deadline - clock.monotonic() < self._limits.timeout / 2
-        if this.is_near and self._next_near is None and is_late:
-            self._leave_near()
+        if this.is_home and self._next_home is None and is_late:
+            self._leave_home()
         if self._unsettled and self._request.repeat is Repeat.NAMELESS:
             return False
         rest = max(this.rest, _jittered(self._pause))
@@ -514,7 +514,7 @@ def is_outage(error: TenureError) -> bool:
 
 
 def _needs_lookup(kind: Kind, event: Event) -> bool:
-    """Whether an acquire for the region's node is held up by others: it finds no connection, or
+    """Whether an acquire for the home node is held up by others: it finds no connection, or
     its batch has failed."""
     if kind is Kind.SINGLE:
         return event is Returned.FULL
@@ -524,7 +524,7 @@ def _needs_lookup(kind: Kind, event: Event) -> bool:
 def _look_up(
     acquire: Request, node: Address, trace: str | None, deadline: float
 ) -> Call[Response | None]:
-    """The answer to an acquire, if the region's node has it without the leader."""
+    """The answer to an acquire, if the home node has it without the leader."""
     budget = min(2 * PROBE, (deadline - clock.monotonic()) / 2)
     send = Send(Kind.LOOKUP, node, "POST", "/v1/replays", acquire.encoded(0.0), budget)
     send.op, send.trace = acquire.op, trace
@@ -549,20 +549,20 @@ def _jittered(pause: float) -> float:
 
 def _search(route: Route) -> None:
     """Asks the endpoints for their regions, all at once and in the background."""
-    if (start := route.near.start) is not None:
-        endpoints, until = route.maybe_near(), clock.monotonic() + PROBE
-        route.near.probes.update(dict.fromkeys(endpoints, until))
+    if (start := route.home.start) is not None:
+        endpoints, until = route.maybe_home(), clock.monotonic() + PROBE
+        route.home.probes.update(dict.fromkeys(endpoints, until))
         for endpoint in endpoints:
             start(_ask_region(route, endpoint))
 
 
 def _ask_region(route: Route, endpoint: Address) -> Call[None]:
-    near = route.near
+    home = route.home
     try:
         # The second turn is for the HTTP port behind an RPC port.
         for _ in range(2):
             address, until = route.http_of(endpoint), clock.monotonic() + PROBE
-            near.probes[endpoint] = until
+            home.probes[endpoint] = until
             event = yield Send(Kind.OTHER, address, "GET", "/livez", None, PROBE)
             if not (isinstance(event, NoAnswer) and event.is_no_http):
                 break
@@ -570,12 +570,12 @@ def _ask_region(route: Route, endpoint: Address) -> Call[None]:
         headers = event.headers if isinstance(event, Response) else {}
         region, leader = headers.get("x-tenure-region"), headers.get("x-tenure-leader", "").lower()
         # A node that is still cut off names no leader, and would hold completes.
-        if region == near.region and (leader or not near.was_left):
-            near.found(address, leader)
-        elif region not in (None, near.region):
-            near.elsewhere.add(endpoint)
+        if region == home.region and (leader or not home.was_left):
+            home.found(address, leader)
+        elif region not in (None, home.region):
+            home.elsewhere.add(endpoint)
     finally:
-        near.probes.pop(endpoint, None)
+        home.probes.pop(endpoint, None)
 
 
 def move_on(address: Address, failed: NoAnswer, route: Route, deadline: float) -> Call[str]:
