@@ -149,27 +149,27 @@ class RoutingTest {
         "{'outcome':'replay','token':7,'payload':null,'completed_ms':1,'expires_ms':2,"
             + FakeNode.AT
             + "}";
-    try (FakeNode near = new FakeNode(task -> new Thread(task).start());
-        Tenure tenure = builder(near).region("us").sendTimeout(Duration.ofSeconds(50)).build()) {
-      near.headers.put("x-tenure-region", "us");
-      near.answer(
+    try (FakeNode home = new FakeNode(task -> new Thread(task).start());
+        Tenure tenure = builder(home).region("us").sendTimeout(Duration.ofSeconds(50)).build()) {
+      home.headers.put("x-tenure-region", "us");
+      home.answer(
           "/v1/replays",
           200,
           ("{'results':[{'status':200,'body':" + replay + "}]}").replace('\'', '"'));
       tenure.acquire(NAME);
-      near.acquiresGoOn = new CompletableFuture<>();
+      home.acquiresGoOn = new CompletableFuture<>();
       var firsts =
           Stream.generate(() -> tenure.async().acquire(NAME, Options.defaults()))
               .limit(32)
               .toList();
       try {
-        near.acquiresArrived.acquire(33);
+        home.acquiresArrived.acquire(33);
         assertThat(tenure.acquire(NAME)).isInstanceOf(Replay.class);
       } finally {
-        near.acquiresGoOn.complete(null);
+        home.acquiresGoOn.complete(null);
       }
       firsts.forEach(CompletableFuture::join);
-      assertThat(near.paths()).hasSize(34).containsOnlyOnce("/v1/replays");
+      assertThat(home.paths()).hasSize(34).containsOnlyOnce("/v1/replays");
     }
   }
 

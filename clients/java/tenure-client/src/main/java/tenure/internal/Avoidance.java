@@ -1,6 +1,6 @@
 package tenure.internal;
 
-/** Decides when the next search for the region's node is due. {@link Near} serializes the calls. */
+/** Decides when the next search for the home node is due. {@link Home} serializes the calls. */
 final class Avoidance {
   /** The limits of the time for which a node is avoided. It doubles while it keeps failing. */
   private static final long REST_MIN = Time.SECOND;

@@ -26,13 +26,13 @@ final class Delivery {
   private static final long POLL_MAX = Time.SECOND;
 
   /**
-   * An extend waits for the node of the region for at most this part of its lease, the search
-   * included. The rest must last for a new connection to a far leader.
+   * An extend waits for the home node for at most this part of its lease, the search included. The
+   * rest must last for a new connection to a far leader.
    */
-  private static final int NEAR_PART = 5;
+  private static final int HOME_PART = 5;
 
   /** Just under a node's default request timeout of 3 seconds. */
-  private static final long NEAR_TIMED_OUT = 2900 * Time.MS;
+  private static final long HOME_TIMED_OUT = 2900 * Time.MS;
 
   /** Codes that the rules of a record decide. They are answers. */
   private static final Set<String> DECIDED =
@@ -58,16 +58,16 @@ final class Delivery {
   private long waitsUntil;
   private long deadline;
 
-  /** The node of the client's region, which gets the sends until one of them fails. */
-  private Address near;
+  /** The home node, which gets the sends until one of them fails. */
+  private Address home;
 
   /** The leader that this node had named when the call began. */
-  private String nearLeader;
+  private String homeLeader;
 
   /** How long the call has waited for that node. */
-  private long nearCost;
+  private long homeCost;
 
-  private boolean mayRetryNear = true;
+  private boolean mayRetryHome = true;
 
   /** The end of the call's time, which that node does not get. */
   private long reserve;
@@ -81,7 +81,7 @@ final class Delivery {
 
   private boolean mayShare = true;
 
-  /** Whether the region's node knows the result. Null until it was asked. */
+  /** Whether the home node knows the result. Null until it was asked. */
   private Boolean isDuplicate;
 
   private long pause = Defaults.PAUSE_MIN.toNanos();
@@ -103,22 +103,22 @@ final class Delivery {
   }
 
   CompletableFuture<Reply> start() {
-    long nearTimeout =
-        Math.min(limits.timeout() / 2, call.lease().orElse(Long.MAX_VALUE) / NEAR_PART);
-    reserve = call.lease().isPresent() ? limits.timeout() - nearTimeout : 0;
+    long homeTimeout =
+        Math.min(limits.timeout() / 2, call.lease().orElse(Long.MAX_VALUE) / HOME_PART);
+    reserve = call.lease().isPresent() ? limits.timeout() - homeTimeout : 0;
     reply.whenComplete((done, error) -> leaveQueue());
-    wire.near.find(
-        nearTimeout,
+    wire.home.find(
+        homeTimeout,
         node -> {
-          near = deadline - Time.now() > reserve ? node : null;
-          nearLeader = near == null ? null : wire.near.leaderOf(near);
+          home = deadline - Time.now() > reserve ? node : null;
+          homeLeader = home == null ? null : wire.home.leaderOf(home);
           send();
         });
     return reply;
   }
 
   private void send() {
-    Address to = isRetry ? null : near;
+    Address to = isRetry ? null : home;
     long rest = to == null ? wire.route.rest() : 0;
     if (limits.cancellation().isCancelled()) {
       reply.cancel(false);
@@ -130,14 +130,14 @@ final class Delivery {
   }
 
   private void send(Address to, long waitLeft) {
-    NearAcquires acquires = wire.nearAcquires;
+    HomeAcquires acquires = wire.homeAcquires;
     if (mustWait && waitLeft > 0 && queueForSeat().isDone()) {
       CompletableFuture<WaitRoom.Seat> seat = turn.getAndSet(null);
       long wait = Math.min(waitLeft, seat.join().maxWait());
       send(to, waitLeft, wait, waits.lane, () -> waits.leave(seat));
     } else if (to == null
         && call.kind() == Call.Kind.ACQUIRE
-        && wire.near.hasRegion()
+        && wire.home.hasRegion()
         && acquires.routedRoom.tryAcquire()) {
       send(null, waitLeft, 0, acquires.routed, acquires.routedRoom::release);
     } else if (to == null
@@ -182,7 +182,7 @@ final class Delivery {
       reply.complete(new Reply(replay, sends.wasInDoubt, Time.now()));
       return;
     }
-    if (wire.nearAcquires.hasReplayRoute()) {
+    if (wire.homeAcquires.hasReplayRoute()) {
       isDuplicate = false;
     }
     deadline = movedDeadline;
@@ -211,7 +211,7 @@ final class Delivery {
           @Override
           void ended(Lane.Sent sent, long moved) {
             deadline = moved + reserved;
-            nearCost = to == null ? nearCost : Math.max(0, Time.now() - began - wait);
+            homeCost = to == null ? homeCost : Math.max(0, Time.now() - began - wait);
             free(room);
             try {
               received(sent, wait, waitLeft);
@@ -258,7 +258,7 @@ final class Delivery {
       mayShare = false;
       send();
     } else if (answer.status() != 200 && !DECIDED.contains(answer.code())) {
-      if (goesAlone(answer, sent.of()) || retriesNear(from, answer)) {
+      if (goesAlone(answer, sent.of()) || retriesHome(from, answer)) {
         send();
       } else {
         retry(refused(from, answer));
@@ -269,40 +269,40 @@ final class Delivery {
       poll(wait, waitLeft);
     } else {
       // A refusal alone is no reason to leave: a region that is cut off answers duplicates.
-      if (near != null && !near.equals(from)) {
-        leaveNear();
+      if (home != null && !home.equals(from)) {
+        leaveHome();
       }
       reply.complete(new Reply(answer.body(), sends.wasInDoubt, sent.sentAt()));
     }
   }
 
   /**
-   * Whether the region's node has given its leader up, and holds a retry for the next one. After
-   * its own timeout, it names the same leader, or none if it is cut off.
+   * Whether the home node has given its leader up, and holds a retry for the next one. After its
+   * own timeout, it names the same leader, or none if it is cut off.
    */
   static boolean hasGivenLeaderUp(String before, String named, long cost) {
-    return named.isEmpty() ? cost < NEAR_TIMED_OUT : !named.equals(before);
+    return named.isEmpty() ? cost < HOME_TIMED_OUT : !named.equals(before);
   }
 
-  private boolean retriesNear(Address from, Answered answer) {
+  private boolean retriesHome(Address from, Answered answer) {
     boolean isUnknown = answer.code().equals("outcome_unknown");
-    if (near == null
+    if (home == null
         || isRetry
-        || !mayRetryNear
+        || !mayRetryHome
         || !isUnknown
-        || !hasGivenLeaderUp(nearLeader, answer.leader(), nearCost)) {
+        || !hasGivenLeaderUp(homeLeader, answer.leader(), homeCost)) {
       return false;
     }
-    mayRetryNear = false;
+    mayRetryHome = false;
     obstacle = answer.describe(from);
     sends.wasInDoubt |= call.kind() != Call.Kind.READ;
     return true;
   }
 
-  /** Avoids the region's node, unless it follows a new leader: then the old one has failed. */
-  private void leaveNear() {
-    if (wire.near.leaderOf(near).equals(nearLeader)) {
-      wire.near.leave(near, nearCost);
+  /** Avoids the home node, unless it follows a new leader: then the old one has failed. */
+  private void leaveHome() {
+    if (wire.home.leaderOf(home).equals(homeLeader)) {
+      wire.home.leave(home, homeCost);
     }
   }
 
@@ -317,8 +317,8 @@ final class Delivery {
     }
     long left = deadline - Time.now();
     // With so little time left, the leader may never get to show that it answers.
-    if (near != null && !isRetry && left < limits.timeout() / 2) {
-      leaveNear();
+    if (home != null && !isRetry && left < limits.timeout() / 2) {
+      leaveHome();
     }
     isRetry = true;
     if (mustWait && waitsUntil > Time.now()) {
@@ -425,7 +425,7 @@ final class Delivery {
   private void moveOn(Address from, Failed failed) {
     sends.wasInDoubt |= failed.sent() && call.kind() != Call.Kind.READ;
     if (!failed.sent()) {
-      wire.near.leave(from, nearCost);
+      wire.home.leave(from, homeCost);
     }
     wire.route.leave(from, 0);
     // The last send may have had no time. Then an earlier obstacle says more.

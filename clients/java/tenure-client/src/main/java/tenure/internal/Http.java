@@ -49,7 +49,7 @@ final class Http {
 
   /** Lets another thread give up a request, which closes its connection. */
   static final class Flight {
-    /** Whether it goes to the node of the client's region. */
+    /** Whether it goes to the home node. */
     boolean isHome;
 
     private Thread sender = Thread.currentThread();

@@ -36,7 +36,7 @@ final class Overdue {
   /** How long connections stay in doubt after a leader change, or after an address was left. */
   static final long DOUBT = 60 * Time.SECOND;
 
-  /** How long the region's node gets to hand a request back after a leader change. */
+  /** How long the home node gets to hand a request back after a leader change. */
   private static final long HOME_STAY = Time.SECOND;
 
   private static final long DOUBTED_DIAL = 100 * Time.MS;
@@ -83,7 +83,7 @@ final class Overdue {
     /** When the next look is due. */
     long lookAt;
 
-    /** Whether it goes to the node of the client's region. */
+    /** Whether it goes to the home node. */
     boolean isHome;
 
     private final long overdueAt;

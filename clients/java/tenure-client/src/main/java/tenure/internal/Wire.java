@@ -24,7 +24,7 @@ public final class Wire {
   private static final int WAITS = 32;
 
   /** A far leader keeps each request for a round trip, and the next must not queue behind it. */
-  private static final int NEAR_ENDINGS = 32;
+  private static final int HOME_ENDINGS = 32;
 
   /**
    * A waiter that polls is not in the leader's queue, so locks have many more. They leave most file
@@ -33,17 +33,17 @@ public final class Wire {
   private static final int LOCK_WAITS = Math.min(1024, openFileLimit() / 4);
 
   final Route route;
-  final Near near;
-  final NearAcquires nearAcquires;
+  final Home home;
+  final HomeAcquires homeAcquires;
   private final WaitRoom waits;
   private final WaitRoom lockWaits;
   private final Threads threads = new Threads();
   final Http http;
 
-  /** The region's node has its own lanes, so that neither it nor the leader holds up the other. */
-  private final Lanes nearby;
+  /** The home node has its own lanes, so that neither it nor the leader holds up the other. */
+  private final Lanes homeLanes;
 
-  private final Lanes far;
+  private final Lanes leaderLanes;
 
   private record Lanes(Lane acquires, Lane endings, Lane heartbeats, Lane others) {}
 
@@ -53,11 +53,11 @@ public final class Wire {
   public Wire(Settings settings) {
     route = new Route(settings);
     http = new Http(settings, route, threads);
-    near = new Near(settings.region(), this);
-    nearAcquires = new NearAcquires(this::lane);
-    Lane endings = new Lane(route, http, threads, NEAR_ENDINGS, NEAR_ENDINGS);
-    nearby = new Lanes(lane(8), endings, lane(8), lane(16));
-    far = new Lanes(lane(8), lane(8), lane(8), lane(16));
+    home = new Home(settings.region(), this);
+    homeAcquires = new HomeAcquires(this::lane);
+    Lane endings = new Lane(route, http, threads, HOME_ENDINGS, HOME_ENDINGS);
+    homeLanes = new Lanes(lane(8), endings, lane(8), lane(16));
+    leaderLanes = new Lanes(lane(8), lane(8), lane(8), lane(16));
     waits = new WaitRoom(lane(WAITS), WAITS);
     lockWaits = new WaitRoom(lane(LOCK_WAITS), LOCK_WAITS);
   }
@@ -111,8 +111,8 @@ public final class Wire {
     return call.isOfLock() ? lockWaits : waits;
   }
 
-  Lane laneOf(Call call, boolean isNear) {
-    Lanes lanes = isNear ? nearby : far;
+  Lane laneOf(Call call, boolean isHome) {
+    Lanes lanes = isHome ? homeLanes : leaderLanes;
     if (!call.fitsBatch()) {
       return lanes.others();
     }

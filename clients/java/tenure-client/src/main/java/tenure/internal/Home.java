@@ -6,10 +6,10 @@ import tenure.InvalidArgumentException;
 import tenure.internal.Exchange.Answered;
 
 /**
- * The nearest node of the client's region. It may know the result of a duplicate, and learns of a
- * commit before the leader could tell it. So it gets the first send of each call.
+ * The home node: the nearest node of the client's region. It may know the result of a duplicate,
+ * and learns of a commit before the leader could tell it. So it gets the first send of each call.
  */
-final class Near {
+final class Home {
   private final String region;
   private final Wire wire;
   private final CompletableFuture<Void> firstSearch = new CompletableFuture<>();
@@ -17,7 +17,7 @@ final class Near {
   private final Avoidance avoidance = new Avoidance();
 
   /** Without a region, it finds no node. */
-  Near(String region, Wire wire) {
+  Home(String region, Wire wire) {
     if (region != null && !region.matches("[a-z0-9-]{1,63}")) {
       throw new InvalidArgumentException("region", "must be 1 to 63 characters of a-z, 0-9 and -");
     }

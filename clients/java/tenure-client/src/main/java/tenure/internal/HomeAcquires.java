@@ -7,12 +7,12 @@ import java.util.function.IntFunction;
 import tools.jackson.databind.JsonNode;
 
 /**
- * Keeps duplicates apart from first attempts on the way to the region's node, because a batch is
+ * Keeps duplicates apart from first attempts on the way to the home node, because a batch is
  * answered as a whole. Each acquire has its own connection while one is free. Beyond that, batches
  * go to the route for local replays first. On a node without it, a stale read sorts each acquire
  * into a batch of duplicates or a batch of others.
  */
-final class NearAcquires {
+final class HomeAcquires {
   private static final int MAX_UNBATCHED = 32;
 
   /** How long a missing route is not asked for again. The node may be upgraded meanwhile. */
@@ -25,7 +25,7 @@ final class NearAcquires {
   final Lane unbatched;
 
   /**
-   * Limits the unbatched acquires that are retries or follow a failed search for the region's node.
+   * Limits the unbatched acquires that are retries or follow a failed search for the home node.
    * Their route can lead to that node too.
    */
   final Semaphore routedRoom = new Semaphore(MAX_UNBATCHED);
@@ -37,7 +37,7 @@ final class NearAcquires {
   private volatile long lacksRouteUntil;
   private volatile boolean mayRead = true;
 
-  NearAcquires(IntFunction<Lane> lane) {
+  HomeAcquires(IntFunction<Lane> lane) {
     unbatched = lane.apply(MAX_UNBATCHED);
     routed = lane.apply(MAX_UNBATCHED);
     duplicates = lane.apply(8);
