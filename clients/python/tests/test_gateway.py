@@ -73,7 +73,7 @@ def test_probes_back_off(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         for now in range(100):
             patch.setattr(
-                "tenure._internal.call.route.time", SimpleNamespace(monotonic=now.__float__)
+                "tenure._internal.call.route.clock", SimpleNamespace(monotonic=now.__float__)
             )
             route.heard("leader:1")
     assert probes == [0, 1, 3, 7, 15, 31, 61, 91]

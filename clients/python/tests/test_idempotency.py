@@ -23,7 +23,8 @@ from cluster import wait_for
 from scripted import Node
 from tenure import InvalidArgument, Payload, Unsure, asgi, current_lease, wsgi
 from tenure._internal.idempotency.identity import identity_of
-from tenure._internal.idempotency.request_guard import Options, RequestGuard
+from tenure._internal.idempotency.request_guard import RequestGuard
+from tenure.idempotency import Options
 from tenure.idempotency.stored import Reply, read, write
 
 TABLE = Path(__file__).parents[3] / "crates" / "idempotency" / "tests" / "cases.json"

@@ -32,7 +32,7 @@ Invariants
 - No heartbeat is begun or retried after a lease was closed, completed or given back.
 - A record whose action has returned is never released. Its result is recorded with
   heartbeats, also when the caller has left, and closing the client waits for that.
-  :func:`tenure.ending.decide` says how every other lease ends.
+  ``decide`` in ``_internal/lease/ending.py`` says how every other lease ends.
 - A lease belongs to the process that entered its block. If a forked child leaves the block,
   or returns from the action, the record is neither released nor completed.
 - A credential is sent over TLS only, and is in no error, log or ``repr``.
@@ -67,18 +67,14 @@ to a socket, and HTTP libraries do not report this.
 
 from __future__ import annotations
 
-import typing as _typing
-
 # The private modules of receipts import its adapter, so this package must begin to load first.
 from tenure import receipts as receipts
-from tenure._internal import earlier_names as _earlier_names
 from tenure._internal.lease.ending import Ending
 from tenure.answers import (
     Abandoned,
     Absent,
     Acquired,
     AcquireOutcome,
-    Acquisition,
     Answer,
     At,
     ClusterStatus,
@@ -141,12 +137,6 @@ from tenure.threads.client import Client
 from tenure.threads.lease import Lease
 from tenure.threads.lock import Lock
 
-if _typing.TYPE_CHECKING:
-    from tenure import deadline as deadline
-    from tenure import ending as ending
-
-_earlier_names.keep_paths()
-
 __all__ = [
     "Abandon",
     "Abandoned",
@@ -154,7 +144,6 @@ __all__ = [
     "Acquire",
     "AcquireOutcome",
     "Acquired",
-    "Acquisition",
     "AlreadyComplete",
     "AlreadyInProgress",
     "Answer",

@@ -373,8 +373,6 @@ class ClusterStatus:
 AcquireOutcome = Union[Acquired, Replay, InProgress]
 """What ``acquire`` returns: a lease, the stored result of an earlier run, or the caller that holds
 the lease."""
-Acquisition = AcquireOutcome
-"""Deprecated alias of ``AcquireOutcome``, the return type of ``acquire``."""
 Record = Union[RecordInProgress, RecordComplete, Absent]
 """What ``get`` returns: a record that is in progress or complete, or ``Absent``."""
 Waited = Union[Replay, Absent, LeaseExpired, TimedOut]

@@ -250,7 +250,7 @@ class Idempotency:
             whole.note_use(reply, route_of(scope), is_used=held.is_used, is_automatic=False)
             return whole.result_of(reply, has_raised=held.has_raised)
 
-        lease = AsyncLease._of(holding, self._client._connections)
+        lease = AsyncLease(holding, self._client._connections)
         current.set((lease,))
         try:
             lease._enter()
@@ -377,7 +377,7 @@ class _Running:
         self._drive = client._connections().drive
         self._background = background
         self._holding = holding
-        self._lease = AsyncLease._of(holding, client._connections)
+        self._lease = AsyncLease(holding, client._connections)
         self._unread: list[Message] = [{"type": "http.request", "body": body, "more_body": False}]
         self._gone = gone
         self._send = send

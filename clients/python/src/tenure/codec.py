@@ -14,9 +14,8 @@ from tenure._internal.value.interrupts import is_interrupt
 from tenure._internal.value.shape import restore, shape_of, to_json
 from tenure.answers import Payload
 from tenure.errors import NoResult, PayloadTooLarge, ResultNotKept
-from tenure.fingerprints import fingerprint
 
-__all__ = ["NO_RESULT", "Codec", "Json", "decode", "encode", "fingerprint", "is_mark", "mark"]
+__all__ = ["NO_RESULT", "Codec", "Json", "decode", "encode", "is_mark", "mark"]
 
 NO_RESULT = "application/vnd.tenure.no-result"
 """The media type of the placeholder payload that is stored when an action has run, but its result

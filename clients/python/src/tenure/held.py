@@ -9,16 +9,14 @@ from typing import Any, Callable
 
 from tenure._internal.call.steps import Call, T
 from tenure._internal.lease import blocks, joining
-from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.deadline import Flag, LeaseDeadline
 from tenure._internal.lease.ending import Cause
 from tenure._internal.lease.hold import Holding
 from tenure._internal.receipts import drivers
 from tenure._internal.receipts.protocol import WAIT, Name, Transaction, check_step, codec_of
 from tenure.answers import Acquired, Completed, Payload, TookOver
-from tenure.cluster import Cluster
 from tenure.codec import Codec
-from tenure.commands import Acquire, Duration
+from tenure.commands import Duration
 from tenure.errors import ReceiptError
 
 
@@ -29,13 +27,7 @@ class Held:
 
     _is_entered = False
 
-    def __init__(
-        self, cluster: Cluster, command: Acquire, acquired: Acquired, lease: float
-    ) -> None:
-        """Deprecated: get a lease from the client's ``lease`` method instead."""
-        self._adopt(Holding(LeaseManager(cluster), command, acquired, lease))
-
-    def _adopt(self, holding: Holding) -> None:
+    def __init__(self, holding: Holding) -> None:
         self._holding = holding
         self.scope = holding.scope
         self.key = holding.key

@@ -101,7 +101,7 @@ class Idempotency:
                 return _answer(start, admitted)
             # A hook may have read the body.
             environ["wsgi.input"] = io.BytesIO(body)
-            lease = Lease._of(admitted, self._client._connections)
+            lease = Lease(admitted, self._client._connections)
             outer = current.set((lease,))
             try:
                 lease._enter()

@@ -19,7 +19,7 @@ from django.utils.module_loading import import_string
 from tenure import asgi, wsgi
 from tenure._internal.idempotency.finality import require_whole
 from tenure._internal.idempotency.problem import Problem
-from tenure._internal.idempotency.request_guard import Principal, RequestGuard
+from tenure._internal.idempotency.request_guard import RequestGuard
 from tenure._internal.idempotency.whole_request import Backend, WholeRequest
 from tenure._internal.lease.ending import Cause
 from tenure._internal.lease.hold import Holding
@@ -29,6 +29,7 @@ from tenure._internal.receipts.dialects import is_write
 from tenure.django import csrf, principals
 from tenure.django.body import read_body
 from tenure.held import current
+from tenure.idempotency import Principal
 from tenure.idempotency.options import Options
 from tenure.idempotency.stored import Reply
 from tenure.threads.client import Client
@@ -161,7 +162,7 @@ class Idempotency:
                 reply, is_rolled_back=view.is_rolled_back, has_raised=view.has_raised
             )
 
-        lease = Lease._of(holding, self._client._connections)
+        lease = Lease(holding, self._client._connections)
         outer, is_sent = current.set((lease,)), False
         try:
             lease._enter()

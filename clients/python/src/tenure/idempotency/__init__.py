@@ -10,7 +10,6 @@ import hashlib
 import uuid
 from typing import Union
 
-from tenure._internal import earlier_names as _earlier_names
 from tenure.commands import key_text
 from tenure.idempotency.options import Fallback, Options, is_last_word
 from tenure.idempotency.stored import Reply
@@ -27,6 +26,3 @@ def scope_of(service: str, principal: str | int | uuid.UUID) -> str:
     the hex SHA-256 of ``principal``, the user's ID. Use it to look up or erase that user's records.
     The hash keeps user names out of logs."""
     return f"{service}.{hashlib.sha256(key_text(principal).encode()).hexdigest()}"
-
-
-_earlier_names.keep_attributes(__name__)

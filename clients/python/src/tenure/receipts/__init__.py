@@ -12,7 +12,6 @@ import importlib
 from collections.abc import Awaitable
 from typing import Any, Callable
 
-from tenure._internal import earlier_names as _earlier_names
 from tenure._internal.receipts import contract, drivers, protocol
 from tenure._internal.receipts.dialects import dialect_of
 from tenure._internal.receipts.ledger import Ledger
@@ -187,6 +186,3 @@ def _sweep(older_than: Duration, batch: int, schema: str | None) -> drivers.Work
         raise InvalidArgument("must be an integer of at least 1", "batch")
     age = seconds(older_than, "older_than")
     return lambda database: protocol.sweep(database, age, batch, schema)
-
-
-_earlier_names.keep_attributes(__name__)

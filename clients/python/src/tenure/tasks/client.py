@@ -400,7 +400,7 @@ class AsyncClient(Settings):
         if isinstance(answer, Replay):
             self._cluster.happened("replayed", name[0])
             raise AlreadyComplete(answer)
-        return AsyncLease._of(answer, self._connections)
+        return AsyncLease(answer, self._connections)
 
     def lock(
         self,
@@ -625,7 +625,7 @@ class AsyncClient(Settings):
                 if isinstance(holding, Replayed):
                     return holding
                 try:
-                    value = await act((AsyncLease._of(holding, self._connections),), fn)
+                    value = await act((AsyncLease(holding, self._connections),), fn)
                     refuse_unstarted(value)
                 except GeneratorExit:
                     raise
@@ -686,7 +686,7 @@ class AsyncClient(Settings):
                     if holding is None:
                         return DUPLICATE
                     try:
-                        leases = (AsyncLease._of(holding, self._connections),)
+                        leases = (AsyncLease(holding, self._connections),)
                         refuse_unstarted(await act(leases, action))
                     except GeneratorExit:
                         raise
@@ -787,7 +787,7 @@ class AsyncClient(Settings):
             for window in many.windows():
                 await connections.drive(many.acquire(window))
                 for group in many.groups(window):
-                    leases = tuple(AsyncLease._of(one.holding, self._connections) for one in group)
+                    leases = tuple(AsyncLease(one.holding, self._connections) for one in group)
                     given = [one.item for one in group] if together else group[0].item
                     try:
                         value = await act(leases, functools.partial(action, given))

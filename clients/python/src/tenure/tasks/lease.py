@@ -15,9 +15,8 @@ from tenure._internal.lease import blocks
 from tenure._internal.lease.deadline import LeaseDeadline
 from tenure._internal.lease.ending import Ending, cause_of
 from tenure._internal.lease.hold import Holding
-from tenure.answers import Abandoned, Acquired, Completed, Payload, Released
-from tenure.cluster import Cluster
-from tenure.commands import Acquire, Duration
+from tenure.answers import Abandoned, Completed, Payload, Released
+from tenure.commands import Duration
 from tenure.errors import LeaseLost
 from tenure.held import Held, current
 
@@ -108,27 +107,13 @@ class AsyncLease(Held):
         @property
         def lost(self) -> AsyncLost: ...
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        connections: Connections,
-        command: Acquire,
-        acquired: Acquired,
-        lease: float,
-    ) -> None:
-        """Deprecated: get a lease from the client's ``lease`` method instead."""
-        super().__init__(cluster, command, acquired, lease)
-        self._connections: Callable[[], Connections] = lambda: connections
-
-    @classmethod
-    def _of(cls, holding: Holding, connections: Callable[[], Connections]) -> AsyncLease:
-        lease = cls.__new__(cls)
-        lease._adopt(holding)
-        lease._connections = connections
+    def __init__(self, holding: Holding, connections: Callable[[], Connections]) -> None:
+        """Do not call this constructor. Get a lease from the client's ``lease`` method."""
+        super().__init__(holding)
+        self._connections = connections
         loop = asyncio.get_running_loop()
         holding.run_on(loop)
         blocks.watch_thread_jobs(loop)
-        return lease
 
     def _new_flag(self, time: LeaseDeadline) -> AsyncLost:
         return AsyncLost(time)

@@ -34,7 +34,7 @@ async def locked(
     with locking.manager.cluster.watch("lock", locking.scope, locking.key) as watch:
         with contextlib.closing(LockCall(locking)) as call:
             holding = await connections().drive(call.acquire())
-            async with AsyncLease._of(holding, connections) as lease:
+            async with AsyncLease(holding, connections) as lease:
                 watch.acquired(holding)
                 with CancelOnLoss(holding.time):
                     yield AsyncLock(lease, locking.key)

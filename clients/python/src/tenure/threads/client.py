@@ -399,7 +399,7 @@ class Client(Settings):
         if isinstance(answer, Replay):
             self._cluster.happened("replayed", name[0])
             raise AlreadyComplete(answer)
-        return Lease._of(answer, self._connections)
+        return Lease(answer, self._connections)
 
     def lock(
         self,
@@ -624,7 +624,7 @@ class Client(Settings):
                 if isinstance(holding, Replayed):
                     return holding
                 try:
-                    value = act((Lease._of(holding, self._connections),), fn)
+                    value = act((Lease(holding, self._connections),), fn)
                     refuse_unstarted(value)
                 except GeneratorExit:
                     raise
@@ -685,7 +685,7 @@ class Client(Settings):
                     if holding is None:
                         return DUPLICATE
                     try:
-                        leases = (Lease._of(holding, self._connections),)
+                        leases = (Lease(holding, self._connections),)
                         refuse_unstarted(act(leases, action))
                     except GeneratorExit:
                         raise
@@ -786,7 +786,7 @@ class Client(Settings):
             for window in many.windows():
                 connections.drive(many.acquire(window))
                 for group in many.groups(window):
-                    leases = tuple(Lease._of(one.holding, self._connections) for one in group)
+                    leases = tuple(Lease(one.holding, self._connections) for one in group)
                     given = [one.item for one in group] if together else group[0].item
                     try:
                         value = act(leases, functools.partial(action, given))

@@ -13,9 +13,8 @@ from tenure._internal.lease.deadline import LeaseDeadline
 from tenure._internal.lease.ending import Cause, cause_of
 from tenure._internal.lease.hold import Holding
 from tenure._internal.lease.signals import SignalSafe
-from tenure.answers import Abandoned, Acquired, Completed, Payload, Released
-from tenure.cluster import Cluster
-from tenure.commands import Acquire, Duration
+from tenure.answers import Abandoned, Completed, Payload, Released
+from tenure.commands import Duration
 from tenure.held import Held, current
 
 
@@ -67,24 +66,10 @@ class Lease(Held, SignalSafe):
         @property
         def lost(self) -> Lost: ...
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        connections: Connections,
-        command: Acquire,
-        acquired: Acquired,
-        lease: float,
-    ) -> None:
-        """Deprecated: get a lease from the client's ``lease`` method instead."""
-        super().__init__(cluster, command, acquired, lease)
-        self._connections: Callable[[], Connections] = lambda: connections
-
-    @classmethod
-    def _of(cls, holding: Holding, connections: Callable[[], Connections]) -> Lease:
-        lease = cls.__new__(cls)
-        lease._adopt(holding)
-        lease._connections = connections
-        return lease
+    def __init__(self, holding: Holding, connections: Callable[[], Connections]) -> None:
+        """Do not call this constructor. Get a lease from the client's ``lease`` method."""
+        super().__init__(holding)
+        self._connections = connections
 
     def _new_flag(self, time: LeaseDeadline) -> Lost:
         return Lost(time)

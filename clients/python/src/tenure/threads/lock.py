@@ -53,7 +53,7 @@ class Locked(SignalSafe, contextlib.AbstractContextManager[Lock]):
             call = self._call
             call.on_drop = weakref.ref(self, lambda _: call.close())
             holding = self._connections().drive(self._call.acquire())
-            self._lease = Lease._of(holding, self._connections)
+            self._lease = Lease(holding, self._connections)
             self._lease._enter()
             self._traced.acquired(holding)
             return Lock(self._lease, locking.key)

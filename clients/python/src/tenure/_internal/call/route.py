@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 from typing import Callable, NamedTuple
 
-from tenure import clock as time  # tests replace it under this name
+from tenure import clock
 from tenure._internal.call.credential import Watched
 from tenure._internal.call.home import Home
 from tenure._internal.call.inputs import items, trim
@@ -164,7 +164,7 @@ class Route:
         leader = self._leader
         if leader is not None and leader not in self._rests_until:
             return leader, 0.0
-        now, first = time.monotonic(), self._next
+        now, first = clock.monotonic(), self._next
         best = leader or self.http_of(self._endpoints[first])
         if self._rests_until.get(best, 0.0) <= now:
             return best, 0.0
@@ -184,7 +184,7 @@ class Route:
                 self._named = named = leader, _named(leader, self._tls)
             except InvalidArgument:
                 return
-        address, now = named[1], time.monotonic()
+        address, now = named[1], clock.monotonic()
         if address in self._endpoints and address not in self._unpreferred_until:
             self._leader = address
         elif self._unpreferred_until.get(address, 0.0) <= now:
@@ -213,7 +213,7 @@ class Route:
 
     def leave(self, address: Address, rest: float = 0.0) -> None:
         """Goes on with another endpoint. ``address`` gets no requests for ``rest`` seconds."""
-        now = time.monotonic()
+        now = clock.monotonic()
         self._unpreferred_until[address] = now + HINT_REST
         if rest > 0:
             self._rests_until[address] = now + rest

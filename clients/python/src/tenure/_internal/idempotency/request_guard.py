@@ -22,7 +22,7 @@ from tenure._internal.call.trace import UNWATCHED, Headers, Watch
 from tenure._internal.idempotency.coding import acceptable
 from tenure._internal.idempotency.fallback import Breaker, Unleased
 from tenure._internal.idempotency.finality import retry_cause
-from tenure._internal.idempotency.identity import Identity, fingerprint_of, identity_of
+from tenure._internal.idempotency.identity import Identity, identity_of
 from tenure._internal.idempotency.key import read_key
 from tenure._internal.idempotency.problem import Problem
 from tenure._internal.lease import joining
@@ -49,17 +49,6 @@ from tenure.idempotency import Principal, scope_of, stored
 from tenure.idempotency.options import Options, is_last_word
 from tenure.idempotency.stored import Fields, Reply
 from tenure.once import Run
-
-__all__ = [
-    "Gate",
-    "Options",
-    "Principal",
-    "RequestGuard",
-    "fingerprint_of",
-    "is_last_word",
-    "log",
-    "scope_of",
-]
 
 log = logging.getLogger("tenure")
 
@@ -492,10 +481,6 @@ class RequestGuard:
         except Exception:
             log.exception("the hook for refusals failed")
             return reply
-
-
-Gate = RequestGuard
-"""The name in earlier releases."""
 
 
 def listen_for_csrf(head: MutableMapping[str, Any], holding: Holding) -> None:

@@ -202,14 +202,6 @@ class LeaseManager:
         work.is_used = False
         work.wake()
 
-    # The names in earlier releases.
-    _shift = _process_work
-    owing = outstanding
-
-
-Keeper = LeaseManager
-"""The name in earlier releases."""
-
 
 def _warn_of(cleanups: Sized) -> None:
     """Warns of unfinished cleanups. They continue in the background, but the end of the process

@@ -47,8 +47,6 @@ class Sender(enum.Enum):
     """The manager, which has begun."""
     CALLER_AGAIN = enum.auto()
     """The caller, although the manager may have ended the lease already."""
-    KEEPER = MANAGER
-    """The name in earlier releases."""
 
 
 class State(NamedTuple):
@@ -71,11 +69,6 @@ class State(NamedTuple):
     def is_concluded(self) -> bool:
         """Whether there is nothing left to release."""
         return self.phase is not Phase.HELD and self.phase is not Phase.KEPT
-
-    @property
-    def owed(self) -> Last | None:
-        """The name of ``outstanding`` in earlier releases."""
-        return self.outstanding
 
 
 class Step(enum.Enum):
@@ -132,11 +125,6 @@ class Stop(NamedTuple):
     """Whether the lease may have expired. A late heartbeat may still have extended it."""
     is_past_max_hold: bool = False
     """Whether ``max_hold`` is over."""
-
-    @property
-    def is_overheld(self) -> bool:
-        """The name of ``is_past_max_hold`` in earlier releases."""
-        return self.is_past_max_hold
 
 
 Event = Union[Step, Last, Cause, HandOver, Hurry, Stop]

@@ -29,9 +29,6 @@ class Executed(NamedTuple):
 class SavepointLost(ReceiptError):
     """Stands for the error of a rollback to a savepoint, if the library hides that."""
 
-    # Earlier releases must find it when they read a pickle.
-    __module__ = "tenure.receipts.database"
-
 
 class Database:
     """An adapter of either kind."""

@@ -63,9 +63,6 @@ class Receipt(NamedTuple):
 class TransactionOpen(AlreadyInProgress):
     """Another holder's transaction has claimed the receipt."""
 
-    # Earlier releases must find it when they read a pickle.
-    __module__ = "tenure.receipts.protocol"
-
     def __init__(self) -> None:
         super().__init__(1000, "", None)
         self.args = ("in progress: another holder's transaction has claimed the receipt",)

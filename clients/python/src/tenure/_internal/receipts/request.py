@@ -136,7 +136,3 @@ def keep_writes() -> None:
     """
     if (request := open_request()) is not None:
         request.keeps_writes = True
-
-
-# Earlier releases must find it when they read a pickle.
-keep_writes.__module__ = "tenure.receipts.request"

@@ -1,2 +1,0 @@
-# For type checkers. At run time, _internal/earlier_names.py provides this path.
-from tenure._internal.lease.ending import *  # noqa: F403
