@@ -95,8 +95,7 @@ type Holder struct {
 }
 
 // Holders watches a lock: it yields the current holder, or nil if there is no unexpired lease, and
-// then each change. It may skip a short-lived holder, and on a semaphore it watches only slot 0. It
-// needs cluster version 8.
+// then each change. It may skip a short-lived holder, and on a semaphore it watches only slot 0.
 //
 // The sequence ends with an error when ctx ends, when the client is closed, or within about 10 s
 // plus [Config.Timeout] after the cluster becomes unreachable.
@@ -122,7 +121,7 @@ func (c *Client) Holders(ctx context.Context, scope, key string, opts ...Option)
 				err = ErrClosed
 			}
 			if err != nil {
-				yield(nil, needsVersion8("Holders", err))
+				yield(nil, err)
 				return
 			}
 			if wait > 0 && reply.Token == known {

@@ -142,11 +142,11 @@ func TestCloseCancelsAWaitingLockAndWithdrawsIt(t *testing.T) {
 	is(t, <-failed, tenure.ErrClosed)
 }
 
-func TestAnOlderClusterIsNamedAsTheCause(t *testing.T) {
-	c := clientOf(tenure.Config{}, start(t, refusing(404, `{"outcome":"refused","code":"not_found"}`)))
-	says(t, c.Lock(ctx, "s", "k", nothing, tenure.WithLimit(2)), "needs cluster version 8")
+func TestAClusterThatIsNotFinalizedRefusesInItsOwnWords(t *testing.T) {
+	c := clientOf(tenure.Config{}, start(t, refusing(409, notFinalized)))
+	says(t, c.Lock(ctx, "s", "k", nothing, tenure.WithLimit(2)), "finalize it")
 	for _, err := range c.Holders(ctx, "s", "k") {
-		says(t, err, "needs cluster version 8")
+		says(t, err, "finalize it")
 	}
 }
 

@@ -60,8 +60,7 @@ func isUnanswered(err error) bool {
 }
 
 func (l *Lease) logEnding(ending Ending, err error) {
-	// A cluster that has no abandon leaves the lease to run out, which comes to the same.
-	if err != nil && !errors.Is(err, ErrLeaseLost) && !isUnsupported(err) {
+	if err != nil && !errors.Is(err, ErrLeaseLost) {
 		l.client.log().Warn("tenure: a lease is not "+pastTense[ending]+" so far", "scope", l.Name().Scope, "error", err)
 	}
 }

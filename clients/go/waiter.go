@@ -52,9 +52,6 @@ func (c *Client) awaitLock(ctx context.Context, cancel context.CancelCauseFunc, 
 	if unknown, ok := err.(*UnknownError); ok && (errors.Is(err, ErrInProgress) || ctx.Err() != nil) {
 		err = unknown.Err
 	}
-	if o.slots() != nil {
-		err = needsVersion8("a lock with a limit above 1", err)
-	}
 	return lease, err
 }
 

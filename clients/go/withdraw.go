@@ -2,7 +2,6 @@ package tenure
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -16,13 +15,13 @@ import (
 // Withdraw ends the lease that an attempt holds, if any, and removes the attempt from the record's
 // queue. It never acquires. Use it after an [UnknownError] if you will not resume that attempt and
 // its action has not started: the next holder may not see MayHaveRun. An acquire that is delayed in
-// the network can still be granted afterwards. Withdraw needs cluster version 8.
+// the network can still be granted afterwards.
 func (c *Client) Withdraw(ctx context.Context, scope, key, attempt string, opts ...Option) error {
 	o, err := c.options(opts)
 	if err != nil {
 		return err
 	}
-	return needsVersion8("Withdraw", c.withdraw(ctx, wire.Name{Scope: scope, Key: key}, attempt, o))
+	return c.withdraw(ctx, wire.Name{Scope: scope, Key: key}, attempt, o)
 }
 
 func (c *Client) withdraw(ctx context.Context, name wire.Name, attempt string, o *options) error {
@@ -100,14 +99,14 @@ func (c *Client) withdrawInBackground(records wire.Command, attempt string, o *o
 		}()
 		for _, name := range names {
 			err := c.withdraw(c.alive, name, attempt, &background)
-			if err != nil && !isUnsupported(err) && c.alive.Err() == nil {
+			if err != nil && c.alive.Err() == nil {
 				level := slog.LevelDebug
 				if c.closing.Err() != nil {
 					level = slog.LevelWarn
 				}
 				c.log().Log(c.alive, level, "tenure: an acquire is not withdrawn, so its lease may have to expire", "scope", name.Scope, "error", err)
 			}
-			if isUnanswered(err) || isUnsupported(err) {
+			if isUnanswered(err) {
 				return
 			}
 		}
@@ -171,16 +170,4 @@ func adoptOrphan(ctx context.Context, attempt string) {
 	case <-entry.ended:
 	case <-ctx.Done():
 	}
-}
-
-// isUnsupported reports whether the cluster is too old for a command.
-func isUnsupported(err error) bool {
-	return errors.Is(err, code("not_found")) || errors.Is(err, code("version_not_finalized"))
-}
-
-func needsVersion8(feature string, err error) error {
-	if !isUnsupported(err) {
-		return err
-	}
-	return &RefusedError{Code: "version_not_finalized", Detail: feature + " needs cluster version 8: upgrade all nodes, and run `tenure cluster finalize`"}
 }

@@ -86,7 +86,7 @@ func (e *Elector) Close() error {
 		return lease.Release(context.Background())
 	}
 	if e.isUnsure {
-		// If this fails, as on an older cluster, the lease expires.
+		// If this fails, the lease expires.
 		e.client.Withdraw(context.Background(), e.scope, e.key, e.attempt)
 		e.isUnsure = false
 	}

@@ -34,6 +34,7 @@ IN_PROGRESS = {
     "fingerprint_differs": False,
 }
 TOO_LATE = {"code": "too_late"}
+NOT_FINALIZED = {"code": "version_not_finalized", "outcome": "refused", "detail": "finalize it"}
 
 LOST = NoAnswer(True, "the connection was cut")
 UNSENT = NoAnswer(False, "refused")

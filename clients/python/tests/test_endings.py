@@ -6,8 +6,10 @@ import itertools
 import json
 from typing import Any
 
+import pytest
+
 from conftest import PACKAGE
-from scripted import ACQUIRED, Node, respond
+from scripted import ACQUIRED, NOT_FINALIZED, Node, respond
 from tenure import Acquire, Acquired
 from tenure._internal.lease import joining
 from tenure._internal.lease.ending import NEVER_MS, Cause
@@ -62,3 +64,15 @@ def test_every_combination_ends_as_the_table_says() -> None:
             ending = row.get("except", {}).get("python", row["ending"])
             expected = [] if ending == "keep" else [f"/v1/{ending}"]
             assert sent_at_the_end(case) == expected, (case, row["why"])
+
+
+def test_a_refused_abandon_is_logged_and_leaves_the_error_of_the_action(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    node = Node()
+    node.answers["/v1/abandon"] = lambda: respond(409, NOT_FINALIZED)
+    with node.client() as client, pytest.raises(ZeroDivisionError):
+        client.once("s", "k", lambda: 1 / 0, on_error="abandon")
+    assert [(it.levelname, "finalize it" in it.message) for it in caplog.records] == [
+        ("WARNING", True)
+    ]

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from cluster import PATIENCE, wait_for
-from scripted import LOST, Node, respond
+from scripted import LOST, NOT_FINALIZED, Node, respond
 from tenure import (
     Absent,
     AlreadyInProgress,
@@ -82,14 +82,15 @@ def test_a_withdrawal_is_repeated_for_a_delayed_request(monkeypatch: pytest.Monk
     wait_for(lambda: node.count("/v1/withdraw") == 2, "the repeat")
 
 
-def test_an_older_cluster_gives_a_clear_error() -> None:
+def test_a_cluster_that_is_not_finalized_refuses_in_its_own_words() -> None:
     node = Node()
     for path in ("/v1/acquire_slot", "/v1/holder"):
-        node.answers[path] = lambda: respond(404, {"code": "not_found", "outcome": "refused"})
+        node.answers[path] = lambda: respond(409, NOT_FINALIZED)
     with node.client() as client:
-        with pytest.raises(Refused, match="cluster version 8"), client.lock("s", "k", limit=2):
-            pytest.fail("it has no lock")
-        with pytest.raises(Refused, match="cluster version 8"):
+        with pytest.raises(Refused, match="finalize it") as refused:
+            client.lock("s", "k", limit=2).__enter__()
+        assert refused.value.code == "version_not_finalized"
+        with pytest.raises(Refused, match="finalize it"):
             next(client.holders("s", "k"))
 
 

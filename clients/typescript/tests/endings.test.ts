@@ -6,6 +6,7 @@ import { test } from "node:test";
 
 import type { TookOver } from "../src/index.js";
 import { type Cause, type Ending, type Facts, chooseEnding } from "../src/lease/ending.js";
+import { NOT_FINALIZED, Node, respond } from "./scripted.js";
 
 /** One value for each input of the table. */
 interface Combination {
@@ -78,4 +79,17 @@ test("a lease ends as the shared table says", () => {
     const actual = chooseEnding(combination.cause, factsOf(combination));
     assert.equal(actual, expected, `${name}: got ${actual}, expected ${expected}. ${row.why}`);
   }
+});
+
+test("a refused abandon is logged, and leaves the error of the action", async () => {
+  const node = new Node();
+  node.answers["/v1/abandon"] = () => respond(409, NOT_FINALIZED);
+  const warnings: string[] = [];
+  const client = node.client({ log: { info: String, warn: (line) => warnings.push(line) } });
+  const failure = new Error("the action has failed");
+  const call = client.once("s", "k", () => Promise.reject(failure), { onError: "abandon" });
+  await assert.rejects(call, failure);
+  await client.close();
+  assert.equal(warnings.length, 1);
+  assert.match(String(warnings[0]), /was not abandoned.*finalize it/);
 });

@@ -6,7 +6,17 @@ import { test } from "node:test";
 
 import { type Client, OutcomeUnknown } from "../src/index.js";
 import { latch, until } from "./conditions.js";
-import { ACQUIRED, AT, COMPLETED, IN_PROGRESS, Node, endingAt, lost, respond } from "./scripted.js";
+import {
+  ACQUIRED,
+  AT,
+  COMPLETED,
+  IN_PROGRESS,
+  NOT_FINALIZED,
+  Node,
+  endingAt,
+  lost,
+  respond,
+} from "./scripted.js";
 import { FRAMEWORKS, ask } from "./services.js";
 
 const never = () => assert.fail("the block has run");
@@ -130,15 +140,15 @@ test("maxHoldMs aborts the signal, and a late result is still recorded", async (
   assert.equal(endingAt(node), "abandon,complete");
 });
 
-test("a semaphore uses the key of its slot, and names the remedy for an old cluster", async () => {
+test("a semaphore uses the key of its slot, and reports the refusal of a cluster that is not finalized", async () => {
   const node = new Node(respond(200, { ...ACQUIRED, slot: 2, key: "k\x1f2" }));
   const client = node.client();
   assert.equal(await client.lock("s", "k", (lock) => lock.slot, { limit: 3 }), 2);
   assert.equal(node.bodies("/v1/release")[0]?.["key"], "k\x1f2");
-  const old = () => respond(404, { code: "not_found", outcome: "refused" });
-  node.steps.push(old(), old());
-  await assert.rejects(client.lock("s", "k", never, { limit: 3 }), /cluster finalize/);
-  await assert.rejects(client.holders("s", "k").next(), /cluster finalize/);
+  node.steps.push(respond(409, NOT_FINALIZED), respond(409, NOT_FINALIZED));
+  const refusal = { name: "Refused", code: NOT_FINALIZED.code, detail: NOT_FINALIZED.detail };
+  await assert.rejects(client.lock("s", "k", never, { limit: 3 }), refusal);
+  await assert.rejects(client.holders("s", "k").next(), refusal);
   for (const bad of [
     { limit: 0 },
     { limit: 257 },

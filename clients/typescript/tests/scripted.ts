@@ -39,6 +39,11 @@ export const IN_PROGRESS = {
   at: AT,
 };
 export const TOO_LATE = { code: "too_late", outcome: "refused", at: AT };
+export const NOT_FINALIZED = {
+  code: "version_not_finalized",
+  outcome: "refused",
+  detail: "finalize it",
+};
 
 export function lost(reason: string): object {
   return { code: "lease_lost", outcome: "refused", reason, current_token: 8, at: AT };

@@ -546,12 +546,6 @@ export function concludeRefusal(
   return repeat !== "read" && isOpen ? new OutcomeUnknown(error.message, { seen: error }) : error;
 }
 
-/** Whether the cluster has refused a command because it does not have it. */
-export function isUnsupported(error: unknown): boolean {
-  const seen = error instanceof OutcomeUnknown ? error.seen : error;
-  return seen instanceof Refused && ["not_found", "version_not_finalized"].includes(seen.code);
-}
-
 function refusal(problem: Body): TenureError {
   const { field, limit, size, verb } = problem;
   const code = textOr(problem["code"], "without a code");

@@ -1,7 +1,7 @@
 /** Cleans up after an acquire that was given up while its outcome was unknown. */
 
 import { OutcomeUnknown } from "../value/errors.js";
-import { type Call, deliver, isUnsupported } from "./client.js";
+import { type Call, deliver } from "./client.js";
 import type { Cluster } from "./cluster.js";
 import { isOutage } from "./outage.js";
 import type { Answered, Failed } from "./send.js";
@@ -108,17 +108,13 @@ export class Withdrawal {
       return;
     }
     const stopped = (this.#stopped = new AbortController());
-    const repeat = inBackground(() => void this.#send(), repeatAt - performance.now());
-    const done = this.#send(stopped.signal).then((isSupported) => {
-      if (!isSupported) {
-        repeat.cancel();
-      }
-    });
+    inBackground(() => void this.#send(), repeatAt - performance.now());
+    const done = this.#send(stopped.signal);
     this.cluster.recordings.add({ done, stop: this.stop.bind(this), isCleanup: true });
   }
 
-  /** Returns false if the cluster is too old. After any failure, the lease expires by itself. */
-  async #send(signal?: AbortSignal): Promise<boolean> {
+  /** After any failure, the lease expires by itself. */
+  async #send(signal?: AbortSignal): Promise<void> {
     const { attempt, key, limit, scope } = this.target;
     const call: Call = {
       method: "POST",
@@ -137,10 +133,8 @@ export class Withdrawal {
           return deliver(call, this.cluster, limits);
         },
       );
-      return true;
     } catch (error) {
       this.cluster.log.info(`an acquire in ${scope} was not withdrawn: ${String(error)}`);
-      return !isUnsupported(error);
     }
   }
 }

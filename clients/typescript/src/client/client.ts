@@ -342,10 +342,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Ends a lease immediately but keeps its record, so that the next holder sees `mayHaveRun`. It
-   * needs cluster version 5 (the cluster-wide feature level). Throws {@link LeaseLost} if the
-   * record is gone, complete or taken over. After a lost response, the call may resolve or throw
-   * `OutcomeUnknown` instead.
+   * Ends a lease immediately but keeps its record, so that the next holder sees `mayHaveRun`.
+   * Throws {@link LeaseLost} if the record is gone, complete or taken over. After a lost response,
+   * the call may resolve or throw `OutcomeUnknown` instead.
    */
   async abandon(
     scope: string,

@@ -409,7 +409,7 @@ export class RequestGuard<R> {
       const detail = `the request is not run again: retry with Accept-Encoding: ${reply}`;
       return this.#refuse("coding_not_accepted", { detail });
     }
-    // A record of an earlier version may have them.
+    // Records that an older client has stored can contain session cookies.
     const cookies = cookieCopies(this.#settings.unstoredHeaders);
     const fields = reply.fields.filter(([name]) => !cookies.includes(name));
     return { ...reply, fields: [...fields, ["idempotent-replayed", "true"]] };

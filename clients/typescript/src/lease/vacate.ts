@@ -1,6 +1,5 @@
 /** Delivers the release or abandon that ends a lease, also after its caller has stopped waiting. */
 
-import { isUnsupported } from "../call/client.js";
 import type { Cluster, Limits } from "../call/cluster.js";
 import { abandon, release } from "../call/operations.js";
 import { sleep } from "../call/timers.js";
@@ -41,7 +40,7 @@ export function vacate(
         failure = error;
       }
     }
-    if (!signal.aborted && !isHarmless(failure)) {
+    if (!signal.aborted && !isLost(failure)) {
       const what = `${command.scope} was not ${command.do === "release" ? "released" : "abandoned"}`;
       cluster.log.warn(`${what}, so its lease will expire: ${String(failure)}`);
     }
@@ -62,7 +61,7 @@ function isTransient(error: unknown): boolean {
   return error instanceof OutcomeUnknown ? error.seen === undefined : error instanceof Unavailable;
 }
 
-function isHarmless(error: unknown): boolean {
+function isLost(error: unknown): boolean {
   const seen = error instanceof OutcomeUnknown ? error.seen : error;
-  return seen instanceof LeaseLost || isUnsupported(error);
+  return seen instanceof LeaseLost;
 }

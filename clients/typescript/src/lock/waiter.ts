@@ -1,6 +1,6 @@
 /** Mutexes, semaphores and leader election, on the leases of ordinary records. */
 
-import { type Call, deliver, isUnsupported } from "../call/client.js";
+import { type Call, deliver } from "../call/client.js";
 import type { CallOptions, Cluster } from "../call/cluster.js";
 import { Context } from "../call/context.js";
 import { Semaphore } from "../call/fifo.js";
@@ -14,7 +14,7 @@ import type { Replay, TookOver } from "../value/answers.js";
 import { json } from "../value/codec.js";
 import { type Key, keyText } from "../value/commands.js";
 import { PAUSE_MAX_MS } from "../value/defaults.js";
-import { AlreadyComplete, InvalidArgument, Refused } from "../value/errors.js";
+import { AlreadyComplete, InvalidArgument } from "../value/errors.js";
 import * as read from "../value/reading.js";
 
 const LIMIT_MAX = 256;
@@ -148,8 +148,6 @@ export class Locks {
           yield (known = found);
         }
       }
-    } catch (error) {
-      throw isUnsupported(error) ? tooOld("holders") : error;
     } finally {
       dispose();
     }
@@ -225,8 +223,6 @@ export class Locks {
       // After a timeout here, one try without a wait names the holder.
       leave = await queue.enter(this.cluster.lockConnections / 2, end - performance.now(), signal);
       return await this.#retry(hold, timeoutMs === Infinity ? Infinity : end, signal);
-    } catch (error) {
-      throw isUnsupported(error) ? tooOld("a lock with a limit above 1") : error;
     } finally {
       dispose();
       leave?.();
@@ -270,9 +266,4 @@ export class Locks {
 function readHolder(body: read.Body): Holder | null {
   const token = read.orNull(body, "token", read.token);
   return token === null ? null : { token, holder: read.orNull(body, "holder", read.text) };
-}
-
-function tooOld(feature: string): Refused {
-  const remedy = "upgrade all nodes, and run `tenure cluster finalize`";
-  return new Refused(`${feature} needs cluster version 8: ${remedy}`, "version_not_finalized");
 }

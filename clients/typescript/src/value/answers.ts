@@ -19,7 +19,7 @@ export interface At {
   readonly nowMs: number;
   /**
    * How the request was served: by the "leader", "forwarded" to the leader, or from a follower's
-   * "local" copy. Older nodes omit this field.
+   * "local" copy. Absent if the response does not say.
    */
   readonly via?: string;
 }

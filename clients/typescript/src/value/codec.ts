@@ -12,7 +12,7 @@ import { parseSpaced } from "./spaced.js";
 const NO_RESULT = "application/vnd.tenure.no-result";
 /** The attribute that says why. Alone, it means the same. */
 const UNWRITTEN = "tenure-unwritten";
-/** The attribute of JSON that `spaced.ts` has marked. Version 0.1 reads the bigints in it. */
+/** The attribute of JSON that `spaced.ts` has marked. Stored records have this name. */
 const SPACED = "tenure-bigints";
 
 /**

@@ -223,8 +223,7 @@ class AsyncClient(Settings):
         sees in ``took_over`` that the action may have run. In a manual scope, which forbids
         takeovers, an operator must resolve the record first.
 
-        Raises :class:`LeaseLost` if the fencing token ``token`` no longer holds the record, and
-        :class:`Refused` if the cluster version is below 5.
+        Raises :class:`LeaseLost` if the fencing token ``token`` no longer holds the record.
         """
         command = Abandon(scope, key, token)
         call = operations.abandon(self._cluster, command, self._cluster.limits(timeout))

@@ -81,7 +81,6 @@ from tenure.errors import (
     LeaseLost,
     OutcomeUnknown,
     PayloadTooLarge,
-    Refused,
     TenureError,
     TooLargeForGateway,
     TooLate,
@@ -163,12 +162,6 @@ class _Watching(Request):
 def lifetime(limits: Limits) -> float:
     """For how many seconds a send of an acquire can take the record."""
     return min(limits.wait, REQUEST_WAIT_MAX) + limits.timeout + SLACK
-
-
-def is_unsupported(error: TenureError) -> bool:
-    """Whether the cluster is too old for a request."""
-    seen = error.seen if isinstance(error, OutcomeUnknown) else error
-    return isinstance(seen, Refused) and seen.code in ("not_found", "version_not_finalized")
 
 
 def grant_in(send: Send, cluster: Cluster, command: Acquire) -> Acquired | None:

@@ -645,8 +645,7 @@ class Holding:
                 # After a hand-over, the other sender may have ended the lease.
                 if not self.was_handed_over and self.loss is None:
                     self._note_loss(error)
-            # On a cluster that has no abandon, the lease is kept instead.
-            elif not operations.is_unsupported(error):
+            else:
                 log.warning("a lease in %s could not be ended yet: %s", self.scope, error)
 
     # The manager.

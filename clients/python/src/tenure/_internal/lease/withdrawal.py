@@ -51,16 +51,16 @@ class Withdrawal:
             yield from self._send()
 
     def _send(self) -> Call[bool]:
-        """Returns whether the cluster accepts withdrawals."""
+        """Returns False if the cluster has refused the withdrawal."""
         cluster, command = self._cluster, self._command
         # After that, a grant has expired by itself.
         until = clock.monotonic() + seconds(command.lease or LEASE, "lease")
         while True:
             try:
                 yield from operations.withdraw(cluster, command, cluster.limits(cluster.timeout))
-            except (Unavailable, OutcomeUnknown) as error:
-                if clock.monotonic() > until or operations.is_unsupported(error):
-                    return not operations.is_unsupported(error)
+            except (Unavailable, OutcomeUnknown):
+                if clock.monotonic() > until:
+                    return True
             except TenureError as error:
                 log.info("an attempt in %s was not withdrawn: %s", command.scope, error)
                 return False

@@ -28,7 +28,6 @@ from tenure.errors import (
     InvalidArgument,
     LeaseLost,
     OutcomeUnknown,
-    Refused,
     TenureError,
     Unavailable,
 )
@@ -140,8 +139,6 @@ class LockCall(WaitingCall):
                 raise in_progress(root) from None
             if isinstance(root, AlreadyInProgress):
                 raise root from None
-            if isinstance(error, Refused):
-                raise _explained(error, "a lock with a limit") from None
             raise
         self._turn.leave()
         holding.use_as_lock(self._locking.max_hold)
@@ -243,19 +240,9 @@ class HolderWatch:
         wait = min(WATCH_WAIT, timeout / 2) if self._has_begun else 0.0
         limits = self._cluster.limits(timeout - wait, wait)
         while True:
-            try:
-                call = operations.holder(self._cluster, self._scope, self._key, self._token, limits)
-                holder = yield from call
-            except Refused as refused:
-                raise _explained(refused, "holders") from None
+            call = operations.holder(self._cluster, self._scope, self._key, self._token, limits)
+            holder = yield from call
             token = None if holder is None else holder.token
             if token != self._token or not self._has_begun:
                 self._token, self._has_begun = token, True
                 return holder
-
-
-def _explained(refused: Refused, feature: str) -> Refused:
-    if not operations.is_unsupported(refused):
-        return refused
-    advice = "upgrade all nodes, and run `tenure cluster finalize`"
-    return Refused(f"{feature} needs cluster version 8: {advice}", "version_not_finalized")
