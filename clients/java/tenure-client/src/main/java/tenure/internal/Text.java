@@ -1,13 +1,11 @@
 package tenure.internal;
 
+import static java.nio.charset.StandardCharsets.UTF_16;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.nio.ByteBuffer;
-import java.nio.CharBuffer;
-import java.nio.charset.Charset;
-import java.nio.charset.CodingErrorAction;
-import java.nio.charset.StandardCharsets;
 import java.util.List;
+import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import tenure.InvalidArgumentException;
@@ -18,6 +16,9 @@ public final class Text {
   private static final Pattern SEPARATORS = Pattern.compile("[,;" + SPACE + "]+");
   private static final Pattern PADDING = Pattern.compile("\\A[" + SPACE + "]+|[" + SPACE + "]+\\z");
   private static final Pattern QUOTES = Pattern.compile("\\A[\"']+|[\"']+\\z");
+
+  /** A NUL is valid UTF-8, but shows UTF-16 without a byte order mark. */
+  private static final Pattern NOT_TEXT = Pattern.compile("[\\x00\\x{fffd}]");
 
   private Text() {}
 
@@ -52,9 +53,9 @@ public final class Text {
    */
   static String ofFile(byte[] file) {
     String text = decode(file);
-    int wrong = text.indexOf('\0');
-    if (wrong >= 0) {
-      long line = text.chars().limit(wrong).filter(unit -> unit == '\n').count() + 1;
+    Matcher wrong = NOT_TEXT.matcher(text);
+    if (wrong.find()) {
+      long line = text.chars().limit(wrong.start()).filter(unit -> unit == '\n').count() + 1;
       throw new IllegalArgumentException(
           "line " + line + " is not UTF-8 text: save the file as UTF-8");
     }
@@ -64,7 +65,7 @@ public final class Text {
   /** A PEM file in its strict form. The text between its blocks may have any encoding. */
   static String pem(byte[] file) {
     return decode(file)
-        .replaceAll("[\\x00\\x{feff}]", "")
+        .replaceAll("[\\x00\\x{feff}\\x{fffd}]", "")
         .replace("----------BEGIN ", "-----\n-----BEGIN ")
         .lines()
         .map(Text::trim)
@@ -72,16 +73,10 @@ public final class Text {
         .collect(Collectors.joining("\n", "", "\n"));
   }
 
-  /** With a NUL for what cannot be decoded, and a line feed for each line end. */
+  /** With U+FFFD for what cannot be decoded, and a line feed for each line end. */
   private static String decode(byte[] file) {
     int mark = file.length < 2 ? 0 : ByteBuffer.wrap(file).getChar();
-    Charset charset = mark == 0xfffe || mark == 0xfeff ? StandardCharsets.UTF_16 : UTF_8;
-    CharBuffer text = CharBuffer.allocate(file.length);
-    charset
-        .newDecoder()
-        .onMalformedInput(CodingErrorAction.REPLACE)
-        .replaceWith("\0")
-        .decode(ByteBuffer.wrap(file), text, true);
-    return text.flip().toString().replace("\r\n", "\n").replace('\r', '\n');
+    String text = new String(file, mark == 0xfffe || mark == 0xfeff ? UTF_16 : UTF_8);
+    return text.replace("\r\n", "\n").replace('\r', '\n');
   }
 }
