@@ -3,6 +3,7 @@ package tenure;
 import static java.util.Objects.requireNonNull;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
+import java.lang.System.Logger.Level;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -184,8 +185,14 @@ final class Attempt {
     cluster.pending.outlastCalls();
     first.whenComplete(
         (done, error) -> {
-          // A cluster that refuses the request is too old for it, and lets the lease expire.
-          if (!(Futures.unwrap(error) instanceof RefusedException)) {
+          if (Futures.unwrap(error) instanceof RefusedException refusal) {
+            Cluster.LOG.log(
+                Level.WARNING,
+                "an attempt in "
+                    + target.names().get(0).scope()
+                    + " was not withdrawn: "
+                    + refusal.getMessage());
+          } else {
             cluster.wire.threads().after(arrivesUntil - Time.now(), this::send);
           }
         });

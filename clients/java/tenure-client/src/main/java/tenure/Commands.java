@@ -4,7 +4,6 @@ import java.time.Duration;
 import java.util.Base64;
 import java.util.Optional;
 import java.util.OptionalLong;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.function.Consumer;
@@ -60,20 +59,18 @@ final class Commands {
   CompletableFuture<Timed<Claimed>> acquire(Attempt attempt, Limits limits, boolean isForLease) {
     Name name = attempt.target.names().get(0);
     boolean hasSlots = limitOf(attempt) > 1;
-    var response =
-        command(
-            () -> acquireCall(attempt, limits, isForLease),
-            limits,
-            body -> {
-              AcquireOutcome outcome = Answers.acquire(body, attempt.id);
-              return hasSlots && outcome instanceof Acquired
-                  ? new Claimed(
-                      outcome,
-                      Name.of(name.scope(), Json.text(body, "key")),
-                      (int) Json.whole(body, "slot"))
-                  : new Claimed(outcome, name, 0);
-            });
-    return hasSlots ? needingVersion8("a lock with a limit above 1", response) : response;
+    return command(
+        () -> acquireCall(attempt, limits, isForLease),
+        limits,
+        body -> {
+          AcquireOutcome outcome = Answers.acquire(body, attempt.id);
+          return hasSlots && outcome instanceof Acquired
+              ? new Claimed(
+                  outcome,
+                  Name.of(name.scope(), Json.text(body, "key")),
+                  (int) Json.whole(body, "slot"))
+              : new Claimed(outcome, name, 0);
+        });
   }
 
   CompletableFuture<AcquireOutcome> acquireOne(Attempt attempt, Limits limits) {
@@ -202,26 +199,7 @@ final class Commands {
             }
           };
         };
-    return needingVersion8("holders", read(call, limits, Answers::holder));
-  }
-
-  private static <T> CompletableFuture<T> needingVersion8(
-      String feature, CompletableFuture<T> response) {
-    return response.exceptionally(
-        failure -> {
-          Throwable error = Futures.unwrap(failure);
-          boolean isTooOld =
-              error instanceof RefusedException refusal
-                  && Set.of("not_found", "version_not_finalized").contains(refusal.code());
-          throw new CompletionException(
-              isTooOld
-                  ? new RefusedException(
-                      "version_not_finalized",
-                      feature
-                          + " needs cluster version 8: upgrade the nodes, and run `tenure cluster"
-                          + " finalize`")
-                  : error);
-        });
+    return read(call, limits, Answers::holder);
   }
 
   CompletableFuture<Completed> complete(

@@ -5,7 +5,6 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import java.lang.System.Logger.Level;
 import java.util.OptionalLong;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicReference;
 import tenure.LeaseState.Step;
@@ -169,7 +168,7 @@ final class LeaseEnd {
                     || !refusal.currentToken().equals(OptionalLong.of(holding.token()))) {
                   reportLoss(refusal, false);
                 }
-              } else if (error != null && !isExpected(Futures.seen(error))) {
+              } else if (error != null && !hasLostLease(error)) {
                 Cluster.LOG.log(
                     Level.WARNING,
                     holding.name.scope()
@@ -279,9 +278,8 @@ final class LeaseEnd {
         .thenRun(attempt::holdsNothing);
   }
 
-  /** The record is another's; or the cluster is too old for an abandon, so the lease is kept. */
-  private static boolean isExpected(Throwable error) {
-    return error instanceof TenureException refusal
-        && Set.of("lease_lost", "not_found", "version_not_finalized").contains(refusal.code());
+  /** A resend can find the lease gone, because the first send has ended it. */
+  private static boolean hasLostLease(Throwable error) {
+    return Futures.seen(error) instanceof LeaseLostException;
   }
 }

@@ -23,8 +23,8 @@ import tools.jackson.databind.ser.ValueSerializerModifier;
 
 /**
  * Keeps the nanoseconds of a declared {@link Timestamp}, which Jackson cuts to milliseconds. One
- * that is declared as a {@code Date} or an {@code Object} is written as before, because it replays
- * as that.
+ * that is declared as a {@code Date} or an {@code Object} is left to Jackson, because it replays as
+ * that.
  */
 final class SqlTimestamps {
   /** The writer's attribute with the declared type of the whole result. */

@@ -2,7 +2,6 @@ package tenure;
 
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static org.assertj.core.api.Assertions.assertThat;
-import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.io.IOException;
@@ -117,17 +116,5 @@ class WithdrawTest {
       handlers.shutdown();
       tenure.close();
     }
-  }
-
-  @Test
-  void anOldClusterIsNamed() {
-    String missing = "{\"outcome\":\"refused\",\"code\":\"not_found\"}";
-    node.answer("/v1/acquire_slot", 404, missing).answer("/v1/holder", 404, missing);
-    assertThatThrownBy(() -> tenure.lock(NAME, LockOptions.defaults().limit(2), lock -> {}))
-        .isInstanceOf(RefusedException.class)
-        .hasMessageContaining("cluster version 8");
-    assertThatThrownBy(() -> tenure.holders(NAME).findFirst())
-        .hasMessageContaining("cluster version 8");
-    tenure.close();
   }
 }

@@ -9,16 +9,16 @@ import tools.jackson.databind.JsonNode;
 /**
  * Keeps duplicates apart from first attempts on the way to the home node, because a batch is
  * answered as a whole. Each acquire has its own connection while one is free. Beyond that, batches
- * go to the route for local replays first. On a node without it, a stale read sorts each acquire
- * into a batch of duplicates or a batch of others.
+ * go to the route for local replays first. If a gateway blocks that route, a stale read sorts each
+ * acquire into a batch of duplicates or a batch of others.
  */
 final class HomeAcquires {
   private static final int MAX_UNBATCHED = 32;
 
-  /** How long a missing route is not asked for again. The node may be upgraded meanwhile. */
+  /** How long a missing route is not asked for again. The gateway may be reconfigured meanwhile. */
   private static final long ROUTE_RETRY = 60 * Time.SECOND;
 
-  /** What a node, or a gateway before it, answers for an unknown route. */
+  /** What a gateway answers for a route that it does not forward. */
   private static final Set<Integer> NO_ROUTE = Set.of(403, 404, 405, 501);
 
   final Semaphore room = new Semaphore(MAX_UNBATCHED);
