@@ -19,14 +19,6 @@ import tenure.internal.sql.TransactionProvider;
  * The class is public only for {@code ServiceLoader}; do not call it.
  */
 public final class SpringTransactionProvider implements TransactionProvider {
-  /**
-   * Internal: begins a Spring transaction on {@code database} for a receipt, with the default
-   * isolation level, or joins the thread's open transaction.
-   */
-  public Transaction begin(DataSource database) throws SQLException {
-    return begin(database, Transaction.DEFAULT_ISOLATION);
-  }
-
   @Override
   public Transaction begin(DataSource database, int isolation) throws SQLException {
     return Libraries.HAS_JDBC
@@ -42,11 +34,6 @@ public final class SpringTransactionProvider implements TransactionProvider {
   @Override
   public boolean isInRequest() {
     return Libraries.HAS_JDBC && TransactionGuard.isInRequest();
-  }
-
-  /** Internal: as {@link #whenEnded(String, Consumer)}, without a scope for the log. */
-  public boolean whenEnded(Consumer<Boolean> report) {
-    return whenEnded("once", report);
   }
 
   @Override
