@@ -136,7 +136,11 @@ final class InitializeSchemaTest {
         .run(context -> assertThat(context).getFailure().hasMessageContaining("could not create"));
     plain
         .withPropertyValues("tenure.initialize-schema=sometimes")
-        .run(context -> assertThat(context).getFailure().hasMessageContaining("initialize-schema"));
+        .run(
+            context ->
+                assertThat(context)
+                    .getFailure()
+                    .hasStackTraceContaining("tenure.initialize-schema"));
   }
 
   @ParameterizedTest

@@ -106,7 +106,7 @@ final class OnErrorTest {
             context ->
                 assertThat(context)
                     .getFailure()
-                    .hasStackTraceContaining("tenure.idempotency.on-error" + rule));
+                    .hasStackTraceContaining("tenure.idempotency.on-error"));
     application
         .withPropertyValues("ending=retry")
         .withBean(Carrier.class)

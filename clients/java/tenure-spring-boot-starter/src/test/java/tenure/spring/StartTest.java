@@ -23,6 +23,7 @@ import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.context.runner.WebApplicationContextRunner;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.core.env.MapPropertySource;
 import org.springframework.http.ResponseEntity;
 import org.springframework.test.web.servlet.MockMvc;
 import org.springframework.test.web.servlet.setup.MockMvcBuilders;
@@ -73,10 +74,39 @@ final class StartTest {
 
   @Test
   void theCredentialIsNotPrinted() {
-    var settings =
-        new TenureProperties(
-            null, "tnr_a_secret", null, null, null, null, null, null, null, null, null, null, null);
-    assertThat(settings.toString()).doesNotContain("secret");
+    application
+        .withPropertyValues("tenure.credential=tnr_a_secret")
+        .withBean(Tenure.class, InShop.CLUSTER::client)
+        .run(
+            context -> {
+              TenureProperties settings = context.getBean(TenureProperties.class);
+              assertThat(settings.credential()).isEqualTo("tnr_a_secret");
+              assertThat(settings.toString()).doesNotContain("secret");
+            });
+  }
+
+  @Test
+  void aBlankSettingHasItsDefaultAndADurationMayBePadded() {
+    var given =
+        new MapPropertySource(
+            "given",
+            Map.of(
+                "tenure.strict-results", "",
+                "tenure.initialize-schema", "",
+                "tenure.idempotency.service", "shop",
+                "tenure.idempotency.receipt", "",
+                "tenure.idempotency.header", "",
+                "tenure.idempotency.fallback.timeout", "",
+                "tenure.idempotency.queue-timeout", "5s "));
+    application
+        .withInitializer(context -> context.getEnvironment().getPropertySources().addLast(given))
+        .run(
+            context -> {
+              var settings = context.getBean(TenureProperties.class).idempotency();
+              assertThat(settings.receipt()).isFalse();
+              assertThat(settings.fallback().timeout()).hasSeconds(1);
+              assertThat(settings.queueTimeout()).hasSeconds(5);
+            });
   }
 
   @ParameterizedTest
@@ -93,6 +123,7 @@ final class StartTest {
           idempotency.ttl=1M                | tenure.idempotency.ttl: must be a number with a unit
           idempotency.header=a:b            | tenure.idempotency.header: must be a header field name
           idempotency.disconnect-timeout=5  | tenure.idempotency.disconnect-timeout: must be a number
+          idempotency.queue-timeout=soon    | tenure.idempotency.queue-timeout: must be a number
           idempotency.receipt=true          | PlatformTransactionManager
           idempotency.fallback.enabled=true | fallback: needs tenure.idempotency.receipt
           idempotency.fallback.timeout=1    | tenure.idempotency.fallback.timeout: must be a number
@@ -122,6 +153,8 @@ final class StartTest {
           credentail=tnr_a_secret       | tenure.credentail is unknown
           idempotency.servce=shop       | tenure.idempotency.servce is unknown
           idempotency.url-patterns=/a/* | the filter needs tenure.idempotency.service
+          idempotency.fallback.limt=1   | tenure.idempotency.fallback.limt is unknown
+          idempotency.fallback.limit=1  |
           idempotency.service=shop      |
           strictResults=true            |
           recordWithin=1m               |

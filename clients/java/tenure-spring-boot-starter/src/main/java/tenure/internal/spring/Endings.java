@@ -4,7 +4,7 @@ import java.util.Locale;
 import tenure.Ending;
 import tenure.InvalidArgumentException;
 
-/** Parses {@code onError} in the starter's properties and annotations. */
+/** Parses {@code onError} in the starter's annotations. */
 public final class Endings {
   private Endings() {}
 

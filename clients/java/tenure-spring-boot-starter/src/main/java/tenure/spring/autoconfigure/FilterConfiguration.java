@@ -1,23 +1,20 @@
 package tenure.spring.autoconfigure;
 
+import static java.util.Objects.requireNonNullElse;
+
 import jakarta.servlet.DispatcherType;
 import jakarta.servlet.MultipartConfigElement;
-import java.util.List;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
-import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.boot.web.servlet.ServletListenerRegistrationBean;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
-import org.springframework.core.env.Environment;
 import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.transaction.annotation.Isolation;
 import tenure.InvalidArgumentException;
 import tenure.Tenure;
-import tenure.internal.spring.Endings;
 import tenure.internal.spring.ReceiptSettings;
 import tenure.spring.web.IdempotencyFilter;
 import tenure.spring.web.IdempotencyFilterCustomizer;
@@ -32,7 +29,6 @@ final class FilterConfiguration {
   IdempotencyFilter idempotencyFilter(
       Tenure client,
       TenureProperties properties,
-      Environment environment,
       ObjectProvider<MultipartConfigElement> multipart,
       ObjectProvider<PlatformTransactionManager> managers,
       ObjectProvider<IdempotencyFilterCustomizer> customizers) {
@@ -40,32 +36,28 @@ final class FilterConfiguration {
     var filter =
         IdempotencyFilter.builder(client, settings.service())
             .optional(settings.optional())
-            .strict(settings.strict());
-    LaterSettings.apply(
-        environment, LaterSettings.ALLOW_ANONYMOUS, Boolean.class, filter::allowAnonymous);
-    LaterSettings.apply(
-        environment,
-        LaterSettings.EXCLUDE,
-        String[].class,
-        paths -> filter.exclude(List.of(paths)));
-    LaterSettings.apply(
-        environment,
-        LaterSettings.DISCARD_UNSAVED_CHANGES,
-        Boolean.class,
+            .strict(settings.strict())
+            .allowAnonymous(settings.allowAnonymous())
+            .returnEarly(settings.returnEarly())
+            .receipt(settings.receipt())
+            .receiptOptions(
+                ReceiptSettings.of(
+                    requireNonNullElse(properties.receiptSchema(), ""), settings.isolation()))
+            .rollbackOnError(settings.rollbackOnError())
+            .fallback(settings.fallback().enabled())
+            .transactionManager(() -> transactionManager(managers));
+    Given.apply("idempotency.header", settings.header(), filter::header);
+    Given.apply("idempotency.exclude", settings.exclude(), filter::exclude);
+    Given.apply(
+        "idempotency.disconnect-timeout", settings.disconnectTimeout(), filter::disconnectTimeout);
+    Given.apply("idempotency.on-error", settings.onError(), filter::onError);
+    Given.apply(
+        "idempotency.discard-unsaved-changes",
+        settings.discardUnsavedChanges(),
         filter::discardUnsavedChanges);
-    LaterSettings.apply(environment, LaterSettings.HEADER, filter::header);
-    LaterSettings.applyDuration(
-        environment, LaterSettings.DISCONNECT_TIMEOUT, filter::disconnectTimeout);
-    LaterSettings.applyDuration(environment, LaterSettings.QUEUE_TIMEOUT, filter::queueTimeout);
-    LaterSettings.apply(
-        environment, LaterSettings.TRANSACTION_LIMIT, Integer.class, filter::transactionLimit);
-    LaterSettings.apply(
-        environment, LaterSettings.ROLLBACK_ON_ERROR, Boolean.class, filter::rollbackOnError);
-    LaterSettings.apply(environment, LaterSettings.FALLBACK, Boolean.class, filter::fallback);
-    LaterSettings.apply(
-        environment, LaterSettings.RETURN_EARLY, Boolean.class, filter::returnEarly);
-    LaterSettings.apply(
-        environment, LaterSettings.ON_ERROR, text -> filter.onError(Endings.parse(text)));
+    Given.apply(
+        "idempotency.transaction-limit", settings.transactionLimit(), filter::transactionLimit);
+    Given.apply("idempotency.queue-timeout", settings.queueTimeout(), filter::queueTimeout);
     Given.apply("idempotency.methods", settings.methods(), filter::methods);
     Given.apply("idempotency.lease", settings.lease(), filter::lease);
     Given.apply("idempotency.ttl", settings.ttl(), filter::ttl);
@@ -82,16 +74,6 @@ final class FilterConfiguration {
     Given.apply("idempotency.running-limit", settings.runningLimit(), filter::runningLimit);
     Given.apply(
         "idempotency.unstored-headers", settings.unstoredHeaders(), filter::unstoredHeaders);
-    Binder binder = Binder.get(environment);
-    filter
-        .receipt(binder.bind("tenure." + LaterSettings.RECEIPT, Boolean.class).orElse(false))
-        .receiptOptions(
-            ReceiptSettings.of(
-                binder.bind("tenure." + LaterSettings.RECEIPT_SCHEMA, String.class).orElse(""),
-                binder
-                    .bind("tenure." + LaterSettings.ISOLATION, Isolation.class)
-                    .orElse(Isolation.DEFAULT)))
-        .transactionManager(() -> transactionManager(managers));
     multipart.ifUnique(filter::multipart);
     customizers.orderedStream().forEach(customizer -> customizer.customize(filter));
     return filter.build();

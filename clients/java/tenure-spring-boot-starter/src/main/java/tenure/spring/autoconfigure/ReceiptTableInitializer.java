@@ -5,8 +5,6 @@ import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
-import org.springframework.boot.context.properties.bind.Binder;
-import org.springframework.core.env.Environment;
 import org.springframework.transaction.PlatformTransactionManager;
 import tenure.InvalidArgumentException;
 import tenure.internal.spring.Libraries;
@@ -19,25 +17,20 @@ import tenure.internal.sql.TableCreation;
  */
 final class ReceiptTableInitializer implements SmartInitializingSingleton {
   private static final Log LOG = LogFactory.getLog(TenureProperties.class);
-  private static final String SETTING = "tenure." + LaterSettings.INITIALIZE_SCHEMA;
+  private static final String SETTING = "tenure.initialize-schema";
 
-  private enum Mode {
-    ALWAYS,
-    NEVER
-  }
-
-  private final Binder binder;
+  private final TenureProperties properties;
   private final ObjectProvider<PlatformTransactionManager> managers;
 
   ReceiptTableInitializer(
-      Environment environment, ObjectProvider<PlatformTransactionManager> managers) {
-    this.binder = Binder.get(environment);
+      TenureProperties properties, ObjectProvider<PlatformTransactionManager> managers) {
+    this.properties = properties;
     this.managers = managers;
   }
 
   @Override
   public void afterSingletonsInstantiated() {
-    if (binder.bind(SETTING, Mode.class).orElse(Mode.NEVER) == Mode.NEVER) {
+    if (properties.initializeSchema() == TenureProperties.InitializeSchema.NEVER) {
       return;
     }
     // An application's tests share its settings, and often run on H2 or without a database.
@@ -46,10 +39,10 @@ final class ReceiptTableInitializer implements SmartInitializingSingleton {
       LOG.warn(SETTING + " is ignored: there is no primary transaction manager for JDBC or JPA");
       return;
     }
-    String schema = binder.bind("tenure." + LaterSettings.RECEIPT_SCHEMA, String.class).orElse("");
+    String schema = properties.receiptSchema();
     try {
       TableCreation.createIfAbsent(
-          ManagedDataSource.forManager(manager), schema.isEmpty() ? null : schema);
+          ManagedDataSource.forManager(manager), "".equals(schema) ? null : schema);
     } catch (InvalidArgumentException unsupported) {
       LOG.warn(SETTING + " is ignored: " + unsupported.getMessage());
     } catch (SQLException error) {

@@ -72,12 +72,10 @@ public final class TenureAutoConfiguration {
     Given.apply("cluster-id", settings.clusterId(), client::clusterId);
     Given.apply("timeout", settings.timeout(), timeout -> client.timeout(positive(timeout)));
     Given.apply("record-within", settings.recordWithin(), client::recordWithin);
-    LaterSettings.applyDuration(
-        environment, LaterSettings.FALLBACK_TIMEOUT, client::fallbackTimeout);
-    LaterSettings.applyDuration(
-        environment, LaterSettings.FALLBACK_COOLDOWN, client::fallbackCooldown);
-    LaterSettings.apply(
-        environment, LaterSettings.FALLBACK_LIMIT, Integer.class, client::fallbackLimit);
+    TenureProperties.Fallback fallback = settings.idempotency().fallback();
+    Given.apply("idempotency.fallback.timeout", fallback.timeout(), client::fallbackTimeout);
+    Given.apply("idempotency.fallback.cooldown", fallback.cooldown(), client::fallbackCooldown);
+    Given.apply("idempotency.fallback.limit", fallback.limit(), client::fallbackLimit);
     customizers.orderedStream().forEach(customizer -> customizer.customize(client));
     return client.build();
   }
@@ -119,13 +117,17 @@ public final class TenureAutoConfiguration {
     IdempotentPostProcessor processor = new IdempotentPostProcessor(beans);
     processor.setProxyTargetClass(
         environment.getProperty("spring.aop.proxy-target-class", Boolean.class, true));
+    // A post-processor is created before Boot can bind TenureProperties.
     processor.setWatchesManagers(
-        Stream.of(LaterSettings.RECEIPT, LaterSettings.DISCARD_UNSAVED_CHANGES)
-            .anyMatch(name -> environment.getProperty("tenure." + name, Boolean.class, false)));
+        Stream.of("tenure.idempotency.receipt", "tenure.idempotency.discard-unsaved-changes")
+            .anyMatch(name -> environment.getProperty(name, Boolean.class, false)));
     return processor;
   }
 
-  /** Refuses a duration without a unit, which Boot would take for milliseconds. */
+  /**
+   * Lets {@link Durations} decide what is a duration. Boot would take a number without a unit for
+   * milliseconds, and refuse a space at the end of a line.
+   */
   @Bean
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
   static ConfigurationPropertiesBindHandlerAdvisor tenureDurations(Environment environment) {
@@ -138,13 +140,34 @@ public final class TenureAutoConfiguration {
               Bindable<?> target,
               BindContext context,
               Object result) {
-            if (result instanceof Duration
-                && prefix.isAncestorOf(name)
-                && context.getConfigurationProperty() != null) {
-              String text = String.valueOf(context.getConfigurationProperty().getValue());
-              Durations.parse(name.toString(), environment.resolvePlaceholders(text));
+            if (isOwnDuration(name, target, context)) {
+              parse(name, context);
             }
             return super.onSuccess(name, target, context, result);
+          }
+
+          @Override
+          public Object onFailure(
+              ConfigurationPropertyName name,
+              Bindable<?> target,
+              BindContext context,
+              Exception error)
+              throws Exception {
+            return isOwnDuration(name, target, context)
+                ? parse(name, context)
+                : super.onFailure(name, target, context, error);
+          }
+
+          private boolean isOwnDuration(
+              ConfigurationPropertyName name, Bindable<?> target, BindContext context) {
+            return target.getType().resolve() == Duration.class
+                && prefix.isAncestorOf(name)
+                && context.getConfigurationProperty() != null;
+          }
+
+          private Duration parse(ConfigurationPropertyName name, BindContext context) {
+            String text = String.valueOf(context.getConfigurationProperty().getValue());
+            return Durations.parse(name.toString(), environment.resolvePlaceholders(text));
           }
         };
   }

@@ -4,7 +4,9 @@ import java.time.Duration;
 import java.util.List;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.bind.DefaultValue;
+import org.springframework.transaction.annotation.Isolation;
 import org.springframework.util.unit.DataSize;
+import tenure.Ending;
 
 /**
  * The {@code tenure.*} configuration properties. A property that is not set has its default.
@@ -21,6 +23,10 @@ import org.springframework.util.unit.DataSize;
  * @param clusterId ID of the only cluster that this instance may use.
  * @param timeout Time limit for a request to the cluster, including retries. By default, 10s.
  * @param recordWithin How long to keep retrying to store a result in an outage. By default, 5m.
+ * @param strictResults Whether a method with the Idempotent annotation throws if its result cannot
+ *     be stored or does not read back.
+ * @param receiptSchema Schema of the receipt table, or on MySQL its database.
+ * @param initializeSchema Whether the receipt table is created at startup if it is missing.
  * @param idempotency Settings of the servlet filter for the Idempotency-Key header.
  * @param kafka Settings for Kafka listeners.
  * @param shedlock Settings of the ShedLock provider.
@@ -37,6 +43,9 @@ public record TenureProperties(
     String clusterId,
     Duration timeout,
     Duration recordWithin,
+    @DefaultValue("false") Boolean strictResults,
+    String receiptSchema,
+    @DefaultValue("never") InitializeSchema initializeSchema,
     @DefaultValue Idempotency idempotency,
     @DefaultValue Kafka kafka,
     @DefaultValue Shedlock shedlock) {
@@ -45,6 +54,14 @@ public record TenureProperties(
   @Override
   public String toString() {
     return "TenureProperties[endpoints=" + endpoints + "]";
+  }
+
+  /** The values of {@code tenure.initialize-schema}. */
+  public enum InitializeSchema {
+    /** Creates the receipt table at startup if it is missing. */
+    ALWAYS,
+    /** Leaves the receipt table to the application's migrations. */
+    NEVER
   }
 
   /**
@@ -73,6 +90,24 @@ public record TenureProperties(
    *     default, 1024.
    * @param unstoredHeaders Response headers that are not stored or replayed. Any list, even an
    *     empty one, replaces the default, Set-Cookie.
+   * @param header Name of the header with the key.
+   * @param allowAnonymous Whether a request without a principal passes through unprotected, instead
+   *     of being refused.
+   * @param exclude Paths whose requests pass through unprotected. An asterisk matches any
+   *     characters.
+   * @param disconnectTimeout How long a client's disconnect is hidden from its handler.
+   * @param onError How the lease ends after an exception, a 429, or a 5xx other than 504.
+   * @param returnEarly Whether a response is sent before it is recorded.
+   * @param receipt Whether each handler runs in a SQL transaction that also stores its response.
+   * @param isolation Isolation level of a request's transaction.
+   * @param rollbackOnError Whether a request rolls back if an exception handler turns its exception
+   *     into a success.
+   * @param discardUnsavedChanges Whether a request with a receipt writes only those changes to JPA
+   *     entities that the application's own transactions would have written.
+   * @param transactionLimit Maximum number of open request transactions. By default, one less than
+   *     the pool's size.
+   * @param queueTimeout How long a request queues for its transaction.
+   * @param fallback Settings for serving requests while the cluster is unavailable.
    */
   public record Idempotency(
       String service,
@@ -88,7 +123,35 @@ public record TenureProperties(
       DataSize requestLimit,
       DataSize responseLimit,
       Integer runningLimit,
-      List<String> unstoredHeaders) {}
+      List<String> unstoredHeaders,
+      @DefaultValue("Idempotency-Key") String header,
+      @DefaultValue("false") Boolean allowAnonymous,
+      List<String> exclude,
+      Duration disconnectTimeout,
+      Ending onError,
+      @DefaultValue("false") Boolean returnEarly,
+      @DefaultValue("false") Boolean receipt,
+      @DefaultValue("default") Isolation isolation,
+      @DefaultValue("false") Boolean rollbackOnError,
+      Boolean discardUnsavedChanges,
+      Integer transactionLimit,
+      @DefaultValue("30s") Duration queueTimeout,
+      @DefaultValue Fallback fallback) {}
+
+  /**
+   * The {@code tenure.idempotency.fallback.*} properties. All except {@code enabled} also apply to
+   * methods that use {@code @Idempotent}.
+   *
+   * @param enabled Whether requests run on their receipts alone while the cluster is unavailable.
+   * @param timeout How long a request or method with a fallback waits for the cluster.
+   * @param limit Maximum number of fallbacks and receipt reads at a time.
+   * @param cooldown How long the cluster is skipped after a failure.
+   */
+  public record Fallback(
+      @DefaultValue("false") Boolean enabled,
+      @DefaultValue("1s") Duration timeout,
+      @DefaultValue("32") Integer limit,
+      @DefaultValue("5s") Duration cooldown) {}
 
   /**
    * The {@code tenure.kafka.*} properties, for Kafka listeners that use {@code @Idempotent}.

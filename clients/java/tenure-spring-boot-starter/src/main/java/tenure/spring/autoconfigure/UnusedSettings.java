@@ -34,9 +34,7 @@ final class UnusedSettings implements SmartInitializingSingleton {
   @Override
   public void afterSingletonsInstantiated() {
     // A value may be the credential.
-    unknown().stream()
-        .filter(setting -> !LaterSettings.contains(setting.getName()))
-        .forEach(setting -> LOG.warn(setting.getName() + " is unknown, and is ignored"));
+    unknown().forEach(setting -> LOG.warn(setting.getName() + " is unknown, and is ignored"));
     if (!beans.containsBean("idempotencyFilterRegistration") && hasFilterSettings()) {
       LOG.warn(
           "tenure.idempotency is ignored, so duplicate requests run: the filter needs"
