@@ -37,7 +37,7 @@ type options struct {
 	nodes       int
 	manualClock bool
 	binary      string
-	running     string // addresses, joined by commas so that the struct stays comparable
+	running     []string
 }
 
 // Nodes sets the number of nodes. The default is 1. Crashing, isolating or pausing the leader needs
@@ -53,9 +53,7 @@ func Binary(path string) Option { return func(o *options) { o.binary = path } }
 // Running uses the `tenure dev --test` at these HTTP addresses instead of starting one. That
 // cluster keeps running after the test, with its records, clock and faults. [Nodes] and [Binary]
 // are ignored, and RPCEndpoints stays empty.
-func Running(endpoints ...string) Option {
-	return func(o *options) { o.running = strings.Join(endpoints, ",") }
-}
+func Running(endpoints ...string) Option { return func(o *options) { o.running = endpoints } }
 
 // Start starts an in-memory cluster on free loopback ports, and returns when it is ready. It
 // launches `tenure dev --test` as a child process, from [Binary], TENURE_BIN or the PATH, and fails
@@ -69,8 +67,8 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	}
 	c := &Cluster{t: t}
 	c.http = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
-	if o.running != "" {
-		c.Endpoints = strings.Split(o.running, ",")
+	if len(o.running) > 0 {
+		c.Endpoints = o.running
 		c.call("GET", "test/faults", nil, nil) // A real cluster does not have this route.
 	} else {
 		c.start(o)

@@ -27,8 +27,8 @@ export interface HonoContext {
   get res(): Response;
   set res(response: Response | undefined);
   readonly error?: Error | undefined;
-  readonly finalized?: boolean;
-  newResponse?(body: null): Response;
+  readonly finalized: boolean;
+  newResponse(body: null): Response;
 }
 
 /** The Hono middleware that {@link idempotency} returns. `C` is the type of Hono's context. */
@@ -94,7 +94,7 @@ export function idempotency<C extends HonoContext>(
       return undefined;
     }
     // Unlike a look at `context.res`, this leaves the context as it is.
-    const outer = [...(context.newResponse?.(null).headers ?? [])];
+    const outer = [...context.newResponse(null).headers];
     if (!(admitted instanceof Running)) {
       return replace(context, toResponse(admitted, outer));
     }
@@ -102,7 +102,7 @@ export function idempotency<C extends HonoContext>(
     disconnect.hide(req.raw, admitted);
     const handle = async () => {
       await next();
-      if (context.finalized === false) {
+      if (!context.finalized) {
         return undefined;
       }
       const { error, res: response } = context;

@@ -25,7 +25,6 @@ _ASYNC_ALCHEMY = "sqlalchemy.ext.asyncio"
 @functools.cache
 def _adapter(library: str) -> Any:
     # With an import statement, each user's type checker would read all these libraries.
-    # Frozen programs name these modules as hidden imports, so their paths must stay.
     return importlib.import_module(f"tenure.receipts.on_{library}")
 
 
