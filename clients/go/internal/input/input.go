@@ -15,7 +15,7 @@ import (
 	"unicode/utf8"
 )
 
-const byteOrderMark = "\ufeff"
+const byteOrderMark, undecodable = "\ufeff", "\ufffd"
 
 func isSpace(r rune) bool { return unicode.IsSpace(r) || r == '\ufeff' }
 
@@ -89,7 +89,7 @@ func isHost(host string) bool {
 func Text(file []byte) (string, error) {
 	var text strings.Builder
 	for i, line := range strings.SplitAfter(decode(file), "\n") {
-		if !utf8.ValidString(line) || strings.Contains(line, "\x00") {
+		if strings.ContainsAny(line, "\x00"+undecodable) {
 			return "", fmt.Errorf("line %d is not UTF-8 text: save the file as UTF-8", i+1)
 		}
 		text.WriteString(strings.TrimLeft(line, byteOrderMark))
@@ -100,7 +100,7 @@ func Text(file []byte) (string, error) {
 // PEM returns a PEM file in the strict form. Parsers skip a block whose first line is indented, has
 // a byte order mark, or follows the last block without a line end.
 func PEM(file []byte) string {
-	loose := strings.ReplaceAll(strings.ToValidUTF8(decode(file), ""), byteOrderMark, "")
+	loose := strings.NewReplacer(byteOrderMark, "", undecodable, "").Replace(decode(file))
 	var text strings.Builder
 	for line := range strings.Lines(strings.ReplaceAll(loose, "----------BEGIN ", "-----\n-----BEGIN ")) {
 		if line = strings.TrimSpace(line); line != "" {
@@ -110,24 +110,24 @@ func PEM(file []byte) string {
 	return text.String()
 }
 
-// decode unifies encodings and line ends. What cannot be decoded is not valid UTF-8 afterwards.
+// decode returns text with \n for each line end, and U+FFFD for what cannot be decoded.
 func decode(file []byte) string {
+	text := strings.ToValidUTF8(string(file), undecodable)
 	if bytes.HasPrefix(file, []byte{0xff, 0xfe}) {
-		file = fromUTF16(file, binary.LittleEndian)
+		text = fromUTF16(file, binary.LittleEndian)
 	} else if bytes.HasPrefix(file, []byte{0xfe, 0xff}) {
-		file = fromUTF16(file, binary.BigEndian)
+		text = fromUTF16(file, binary.BigEndian)
 	}
-	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(file))
+	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text)
 }
 
-func fromUTF16(file []byte, order binary.ByteOrder) []byte {
-	const undecodable = "\xff"
+// fromUTF16 saves the module a dependency on golang.org/x/text.
+func fromUTF16(file []byte, order binary.ByteOrder) string {
 	units := make([]uint16, len(file)/2)
 	for i := range units {
 		units[i] = order.Uint16(file[2*i:])
 	}
-	text := strings.ReplaceAll(string(utf16.Decode(units)), string(unicode.ReplacementChar), undecodable)
-	return []byte(text + strings.Repeat(undecodable, len(file)%2))
+	return string(utf16.Decode(units)) + strings.Repeat(undecodable, len(file)%2)
 }
 
 // IsScope reports whether a node takes text as a scope, and it has at most so many characters.

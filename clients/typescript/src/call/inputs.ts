@@ -6,16 +6,16 @@ export function items(listed: string): string[] {
   return parts.filter((item) => item !== "");
 }
 
+/** The keys are the bytes of the byte order marks. */
+const ENCODING_BY_MARK: Record<string, string> = { "255,254": "utf-16le", "254,255": "utf-16be" };
+
 /** With `\n` for each line end, and U+FFFD for what cannot be decoded. */
 function decoded(file: Uint8Array | string): string {
   if (typeof file === "string") {
     return file.replace(/\r\n?/g, "\n");
   }
-  const isBig = file[0] === 0xfe && file[1] === 0xff;
-  const isWide = isBig || (file[0] === 0xff && file[1] === 0xfe);
-  // Not every build of Node.js decodes big-endian text.
-  const bytes = isBig ? file.map((byte, place) => file[place ^ 1] ?? byte) : file;
-  return decoded(new TextDecoder(isWide ? "utf-16le" : "utf-8").decode(bytes));
+  const encoding = ENCODING_BY_MARK[file.subarray(0, 2).join()] ?? "utf-8";
+  return decoded(new TextDecoder(encoding).decode(file));
 }
 
 /** The text of a file: UTF-8, or UTF-16 after a byte order mark. Throws for another encoding. */
