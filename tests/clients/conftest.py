@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from harness import waiting
+from harness import sampling, waiting
 from runner import catalog
 from runner.stage import Stage
 
-# These are parts of their own, and run only when they are named.
-collect_ignore = ["test_networks.py", "test_regions.py"]
+# These belong to other parts, and run only when they are named.
+collect_ignore = ["test_networks.py", "test_regions.py", "test_upgrade.py"]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -39,7 +39,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add = parser.getgroup("the matrix of networks, which also takes --seed").addoption
     add("--triples", action="store_true", help="cover each triple of values instead of each pair")
     add("--case", action="append", metavar="VALUE,..", help="play only this combination")
-    add("--clients-of", metavar="RELEASE", help="play a release's clients instead of today's")
+    add("--clients-of", metavar="RELEASE", help="play the clients of the last release's commit")
 
 
 def chosen(config: pytest.Config) -> list[str]:
@@ -54,11 +54,23 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         metafunc.parametrize("subject", chosen(metafunc.config))
     if "trial" in metafunc.fixturenames:
         trials = list(catalog.trials(chosen(metafunc.config)))
-        if os.environ.get("TENURE_TEST_SHORT"):
-            trials = catalog.sample(trials)
+        if sampling.IS_SHORT:
+            trials = [trial for trial in trials if not trial.excuse]
         # A worker runs one cluster at a time, so the trials of a cluster stay together.
         trials.sort(key=lambda trial: trial.scenario.get("cluster", ""))
         metafunc.parametrize("trial", trials, ids=lambda trial: trial.name)
+
+
+def traits_of(item: pytest.Function) -> sampling.Traits:
+    trial = sampling.parameters_of(item).get("trial")
+    return trial.traits() if isinstance(trial, catalog.Trial) else sampling.traits_of_item(item)
+
+
+# It comes after -k, so that the sample is drawn from the selected tests.
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    if sampling.IS_SHORT:
+        sampling.keep_sample(items, traits_of)
 
 
 @pytest.fixture

@@ -6,6 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from harness import sampling
 from rig import COMMANDS, App, Site
 
 
@@ -21,6 +22,13 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         names = [name for name in names if name not in mark.args]
     # The tests of one application stay on one worker, which starts it once.
     metafunc.parametrize("name", [pytest.param(n, marks=pytest.mark.xdist_group(n)) for n in names])
+
+
+# It comes after -k, so that the sample is drawn from the selected tests.
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    if sampling.IS_SHORT:
+        sampling.keep_sample(items)
 
 
 @pytest.fixture

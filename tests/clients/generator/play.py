@@ -29,7 +29,8 @@ class GeneratedPlay(Play):
         self, stage: Stage, scenario: Fields, slack: float, reserved: socket.socket
     ) -> None:
         wrapper = Wrapper(*scenario["wrapper"].split("/"))
-        super().__init__(stage, Trial(scenario["name"], scenario, wrapper, wrapper, None))
+        name = scenario["name"]
+        super().__init__(stage, Trial(name, name, scenario, wrapper, wrapper, None))
         self.scope, self.slack = f"g{uuid.uuid4().hex[:12]}", slack
         self.response: str = scenario.get("response", "")
         self.link = Link(

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -21,7 +20,7 @@ VARIABLES = {"large": f'"{"x" * 900_000}"', "too_large": f'"{"x" * 2 * 1024 * 10
 VARIABLES |= {"10 kB": "0123456789" * 1000, "200 kB": "0123456789" * 20_000}
 VARIABLES |= {"longest key": "😀" * 255, "10 kB of JSON": f'"{"x" * 10_000}"'}
 FIELDS = {"name", "wrappers", "needs", "lacks", "cases", "each", "steps"}
-FIELDS |= {"cluster", "client", "serve", "across", "databases", "play", "sampled"}
+FIELDS |= {"cluster", "client", "serve", "across", "databases", "play", "each_case"}
 
 
 @dataclass(frozen=True)
@@ -52,6 +51,8 @@ class Trial:
     """One case of a scenario, with one wrapper."""
 
     name: str
+    case: str
+    """The file, the scenario and the case, without the players."""
     scenario: Fields
     wrapper: Wrapper
     other: Wrapper
@@ -59,6 +60,18 @@ class Trial:
     excuse: str | None
     """Why the subject cannot play it."""
     targets: tuple[Target, ...] = ()
+
+    def traits(self) -> set[Hashable]:
+        """What the sample of a short run covers: each scenario and each wrapper, and for each
+        subject, each file of scenarios and each of its databases."""
+        subject, file = self.wrapper.subject, self.case.partition(":")[0]
+        name = self.case if "each_case" in self.scenario else self.scenario["name"]
+        return {
+            ("scenario", file, name),
+            ("wrapper", self.wrapper),
+            ("file", file, subject),
+            *(("database", subject, target) for target in self.targets),
+        }
 
 
 def _load(path: Path) -> Any:
@@ -86,11 +99,11 @@ def trials(subjects: list[str]) -> Iterator[Trial]:
             title = f"{wrapper}{'' if other == wrapper else f' and {other}'} {name}"
             excuse = excuse_of(wrapper, needs) or excuse_of(other, needs)
             if "databases" not in case:
-                yield Trial(title, case, wrapper, other, excuse)
+                yield Trial(title, name, case, wrapper, other, excuse)
                 continue
             for group in _target_groups(case, wrapper, other):
                 label = " ".join(group[0]) if len(group) == 1 else "all databases"
-                yield Trial(f"{title}, {label}", case, wrapper, other, excuse, group)
+                yield Trial(f"{title}, {label}", name, case, wrapper, other, excuse, group)
 
 
 def _kinds(named: str | list[str], subject: str) -> Sequence[str]:
@@ -98,20 +111,6 @@ def _kinds(named: str | list[str], subject: str) -> Sequence[str]:
         is_library = not excuse_of(Wrapper(subject, "once"), [])
         return ("once", "run") if is_library else ("middleware",)
     return ALL if named == "all" else named
-
-
-def sample(trials: list[Trial]) -> list[Trial]:
-    """The trials of a short run. Each ``sampled`` case has one, and the subjects take turns."""
-    kept = [trial for trial in trials if not trial.scenario.get("sampled")]
-    cases: dict[int, list[Trial]] = {}
-    for trial in trials:
-        if trial.scenario.get("sampled") and not trial.excuse:
-            cases.setdefault(id(trial.scenario), []).append(trial)
-    turns = Counter[str]()
-    for players in cases.values():
-        kept.append(min(players, key=lambda trial: turns[trial.wrapper.subject]))
-        turns[kept[-1].wrapper.subject] += 1
-    return kept
 
 
 def targets(wrapper: Wrapper) -> list[Target]:

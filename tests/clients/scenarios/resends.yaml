@@ -3,7 +3,7 @@
 - name: a late acquire does not take the key again after the action has thrown
   wrappers: [once, lease, once_many, middleware, run]
   play: link
-  sampled: true
+  each_case: true
   cases:
     fresh: {grant: fresh, left: {any: [absent, trace]}}
     manual: {grant: manual, left: trace}
@@ -59,7 +59,7 @@
 - name: a resend that finds another holder reports that, and withdraws its attempt
   wrappers: [once, lease, once_many, middleware, run]
   play: link
-  sampled: true
+  each_case: true
   steps:
     - listen
     - hold
@@ -75,7 +75,7 @@
 - name: a resend that finds another fingerprint reports that
   wrappers: [once, lease, run]
   play: link
-  sampled: true
+  each_case: true
   steps:
     - listen
     - call: {call: a, fingerprint: aaaaaaaaaaaaaaaa, action: {}}

@@ -4,7 +4,7 @@
 - name: a node freezes, and no call fails and no lease is lost
   wrappers: one
   play: silence
-  sampled: true
+  each_case: true
   cases:
     the leader: {cluster: reachable nodes, through: list, first: leader}
     the leader behind a balancer: {cluster: hidden nodes, through: balancer, first: leader}
@@ -29,7 +29,7 @@
 - name: an attempt that the program has supplied is not resent while its node is paused
   wrappers: [once]
   play: silence
-  sampled: true
+  each_case: true
   cluster: hidden nodes
   client: {timeout_ms: 25000, send_timeout_ms: 9500}
   steps:
@@ -48,7 +48,7 @@
 - name: a new client leaves a silent first endpoint
   wrappers: one
   play: silence
-  sampled: true
+  each_case: true
   cluster: reachable nodes
   each: {first: [frozen, dropping]}
   steps:
@@ -58,7 +58,7 @@
 - name: a new client gets past the silent first address of its only name
   wrappers: one
   play: silence
-  sampled: true
+  each_case: true
   cluster: hidden nodes with names
   each: {first: [frozen, dropping]}
   steps:
@@ -69,7 +69,7 @@
 - name: a planned transfer fails no call
   wrappers: one
   play: silence
-  sampled: true
+  each_case: true
   cluster: reachable nodes
   steps:
     - reach: {through: list, first: leader}
@@ -82,7 +82,7 @@
 - name: a distant leader fails no call
   wrappers: one
   play: silence
-  sampled: true
+  each_case: true
   cluster: nodes behind relays
   steps:
     - reach: {through: list, first: leader}
@@ -93,7 +93,7 @@
 - name: responses that are slower than the dial timeout fail no call, also after a transfer
   wrappers: one
   play: silence
-  sampled: true
+  each_case: true
   cluster: nodes behind relays
   steps:
     - reach: {through: list, first: leader}
@@ -106,14 +106,14 @@
 - name: a slow cluster fails no call, and gets no second write
   wrappers: one
   play: silence
-  sampled: true
+  each_case: true
   cluster: three nodes
   steps:
     - slow_call: 1500
 
 - name: a stalled event loop fails no call
   wrappers: [once]
-  sampled: true
+  each_case: true
   cluster: three nodes
   steps:
     - start: {call: blocker, key: blocker}

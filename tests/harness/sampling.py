@@ -3,26 +3,17 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Hashable, Mapping
-from typing import Any
+import os
+from collections.abc import Callable, Hashable, Mapping
 
+import pytest
+
+IS_SHORT = bool(os.environ.get("TENURE_TEST_SHORT"))
 Traits = set[Hashable]
 
 
-def language_of(subject: object) -> str:
-    return str(subject).partition("-")[0]
-
-
-def traits_of_trial(trial: Any) -> Traits:
-    """Each scenario and each wrapper runs. Each subject plays from each file of scenarios, and
-    uses each of its databases."""
-    subject, file = trial.wrapper.subject, trial.name.partition(":")[0].split()[-1]
-    return {
-        ("scenario", file, trial.scenario["name"]),
-        ("wrapper", str(trial.wrapper)),
-        ("file", file, subject),
-        *(("database", subject, target) for target in trial.targets),
-    }
+def parameters_of(item: pytest.Function) -> Mapping[str, object]:
+    return item.callspec.params if hasattr(item, "callspec") else {}
 
 
 def traits_of_test(file: str, function: str, parameters: Mapping[str, object]) -> Traits:
@@ -30,10 +21,12 @@ def traits_of_test(file: str, function: str, parameters: Mapping[str, object]) -
     subject. Each application runs a test of each file, and each language runs each test."""
     others = dict(parameters)
     application, subject = others.pop("name", None), others.pop("subject", None)
-    return {
-        ("case", file, function, repr(others), language_of(subject)),
-        ("application", file, application),
-    }
+    language = str(subject).partition("-")[0]
+    return {("case", file, function, repr(others), language), ("application", file, application)}
+
+
+def traits_of_item(item: pytest.Function) -> Traits:
+    return traits_of_test(item.path.name, item.originalname, parameters_of(item))
 
 
 def sample(tests: Mapping[str, Traits]) -> set[str]:
@@ -47,3 +40,13 @@ def sample(tests: Mapping[str, Traits]) -> set[str]:
                 chosen.add(name)
                 covered |= tests[name]
     return chosen
+
+
+def keep_sample(
+    items: list[pytest.Function],
+    traits_of: Callable[[pytest.Function], Traits] = traits_of_item,
+) -> None:
+    """Reduces the collected tests to a sample. Skipped tests stay, so that they are reported."""
+    skipped = {item.nodeid for item in items if item.get_closest_marker("skip")}
+    chosen = sample({item.nodeid: traits_of(item) for item in items if item.nodeid not in skipped})
+    items[:] = [item for item in items if item.nodeid in chosen or item.nodeid in skipped]
