@@ -23,7 +23,7 @@ from runner.inbox import Inbox
 from runner.judge import Fields
 from runner.middleware import Middleware
 from runner.regions import Regions
-from runner.released import Released
+from runner.unfinalized import Unfinalized
 from runner.wrappers import Caller, Client, Lock, OnceMany, Powertools
 
 CLIENTS = {"lock": Lock, "once_many": OnceMany, "powertools": Powertools}
@@ -35,7 +35,7 @@ CLUSTERS: dict[str, Callable[[str], Cluster]] = {
     "hidden nodes": lambda binary: Nodes(binary, fronts="firewalls", flags=QUICK),
     "hidden nodes with names": NamedNodes,
     "nodes behind relays": lambda binary: Nodes(binary, fronts="relays"),
-    "released": lambda _: Released(os.environ["TENURE_RELEASED_BIN"]),
+    "not finalized": Unfinalized,
     "gateway": BehindGateway,
     "strict gateway": lambda binary: BehindGateway(binary, "client_max_body_size 2k;"),
     "one address": OneAddress,

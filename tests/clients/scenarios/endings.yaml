@@ -248,28 +248,25 @@
     - open: {call: b}
     - ended: {call: b, outcome: ran}
 
-- name: a cluster that refuses abandon makes the client keep
+- name: a cluster that is not finalized
   wrappers: all
-  steps:
-    - given: took over
-    - fault: {op: abandon, do: {answer: version_not_finalized}, lasts: true}
-    - call: {action: {then: throw}, ended: {outcome: failed}}
-    - fired: 1
-    - lease: keep
-
-- name: a cluster that does not know abandon makes the client keep, and other calls go on
-  wrappers: all
-  cluster: released
+  cluster: not finalized
+  each_case: true
   cases:
-    an error: {after: absent, needs: [see-throw]}
-    a 500 of an upstream: {after: held, wrappers: [middleware], lacks: see-throw}
-  steps:
-    - given: took over
-    - start: {call: b, key: b}
-    - began: {call: b}
-    - call: {action: {then: throw}, ended: {outcome: failed}}
-    - open: {call: b}
-    - ended: {call: b, outcome: ran}
-    - call: {key: c, action: {then: throw}, ended: {outcome: failed}}
-    - record: {key: c, is: $after}
-    - lease: keep
+    a refused abandon does not hide the error:
+      steps:
+        - given: took over
+        - call: {action: {then: throw}, ended: {outcome: failed}}
+        - call: {key: b, action: {}}
+        - lease: keep
+    a refused abandon does not hide the response:
+      wrappers: [middleware]
+      steps:
+        - call: {action: {status: 408}, ended: {status: 408}}
+        - lease: keep
+    a semaphore is refused:
+      wrappers: [lock]
+      steps:
+        - call: {limit: 2, ended: {outcome: {not: ok}, message: {contains: finalize}}}
+        - call: {action: {}, ended: {outcome: ok}}
+  steps: $steps

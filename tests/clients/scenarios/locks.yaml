@@ -241,18 +241,6 @@
     - call: {limit: 257, ended: {outcome: refused}}
     - record: absent
 
-- name: an older cluster has mutexes, and says what the rest needs
-  wrappers: [lock]
-  cluster: released
-  cases:
-    a limit: {options: {limit: 2}}
-    holders: {options: {do: holders, count: 1}, needs: [library]}
-  steps:
-    - call: {action: {}, ended: {outcome: ok}}
-    - lease: release
-    - start: $options
-    - ended: {outcome: {not: ok}, message: {contains: finalize}}
-
 - name: two languages contend
   wrappers: [lock]
   across: true
