@@ -48,14 +48,14 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # tests/releases reads the commits of the releases.
+          # The last release is built from its commit.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/cache@v4
         with:
           path: |
             ~/.cache/tenure/librocksdb-sys-*
-            ~/.cache/tenure/target/older/tenure-*
+            ~/.cache/tenure/target/older/built
             ~/.cache/tenure/target/releases
             ~/.cargo/registry/cache
             ~/.m2/repository

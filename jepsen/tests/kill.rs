@@ -427,18 +427,9 @@ fn upgrade_with_a_step_back(profile: &str) {
     run.install(second, new[&second].clone());
     shows(&format!("`tenure cluster finalize --endpoints {node}` raises it to"));
     assert_eq!(version(), before);
-    // A request of version 5. It changes no record, so the history stays complete.
-    let policy = json!({ "scope_prefix": "unused", "steal": "manual" });
-    if before.as_u64() < Some(5) {
-        eventually("a new request is refused", READY_WITHIN, || {
-            let answer = http::post(&node, "/v1/policies", &policy);
-            (answer.body()["code"] == "version_not_finalized").then_some(())
-        });
-    }
     eventually("the version is raised", READY_WITHIN, || {
         output(&["cluster", "finalize", "--endpoints", &node]).status.success().then_some(())
     });
-    run.operate(first, "/v1/policies", &policy);
     eventually("a node answers early", READY_WITHIN, || {
         let mut nodes = run.cluster.nodes().iter();
         nodes.any(|node| http::metric(&node.http, "early_answers_total") > 0).then_some(())

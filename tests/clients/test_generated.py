@@ -97,7 +97,6 @@ def test_generated(stage: Stage, subject: str, request: pytest.FixtureRequest) -
 
 
 def test_options(stage: Stage, subject: str, request: pytest.FixtureRequest) -> None:
-    """A test of its own, because CI takes ``test_generated`` from the last release."""
     request.config.stash[WITH_OPTIONS] = True
     try:
         test_generated(stage, subject, request)

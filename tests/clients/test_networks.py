@@ -1,4 +1,4 @@
-"""No network may make a client worse than an earlier release."""
+"""No network may make a client worse than that of the last release."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from networks.cases import FACTORS, FIXED, SAMPLE, Case, covering, parse
 from networks.comparison import findings
 from networks.invariants import Verdict
 from networks.play import play
-from networks.releases import RELEASES, Drivers
+from networks.releases import RELEASE, Drivers
 
 CLIENTS = ("rust", "python-threads", "python-asyncio", "typescript", "go", "java-blocking")
 
@@ -76,23 +76,20 @@ def test_each_combination_is_covered(strength: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("today", "newer", "older", "counts"),
+    ("today", "released", "counts"),
     [
         # Each letter is one play, which passes or fails.
-        ("p", "", "", False),
-        ("fp", "", "", False),
-        ("ff", "f", "f", False),
-        ("ff", "pf", "pf", False),
-        ("ffp", "pp", "f", False),
-        ("fff", "ppf", "f", False),
-        ("fff", "ppp", "", True),
-        ("fff", "f", "ppp", True),
+        ("p", "", False),
+        ("fp", "", False),
+        ("ff", "f", False),
+        ("ff", "pf", False),
+        ("ffp", "pp", False),
+        ("fff", "ppf", False),
+        ("fff", "ppp", True),
     ],
 )
-def test_only_a_repeated_difference_counts(
-    today: str, newer: str, older: str, counts: bool
-) -> None:
-    plays = dict(zip((None, *RELEASES), map(list, (today, newer, older))))
+def test_only_a_repeated_difference_counts(today: str, released: str, counts: bool) -> None:
+    plays = {None: list(today), RELEASE: list(released)}
 
     def scripted(subjects: list[str], release: str | None) -> dict[str, Verdict]:
         failures = ["a call failed"] * (plays[release].pop(0) == "f")

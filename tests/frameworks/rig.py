@@ -29,9 +29,9 @@ LEASE_MS = 30_000
 SCOPE = f"shop.{hashlib.sha256(b'ada').hexdigest()}"
 
 
-def start(command: list[str], environment: dict[str, str]) -> Process:
+def start(command: list[str], environment: dict[str, str], folder: Path = FOLDER) -> Process:
     # gunicorn's master must stop its worker, so it is not killed at once.
-    return Process(command, cwd=FOLDER, env=environment, stop_signal=signal.SIGTERM)
+    return Process(command, cwd=folder, env=environment, stop_signal=signal.SIGTERM)
 
 
 class Site:
@@ -65,7 +65,8 @@ class Site:
 
 
 class App:
-    """One instance. ``gunicorn`` and ``proxy`` are flags for these programs."""
+    """One instance. ``gunicorn`` and ``proxy`` are flags for these programs. ``folder`` has
+    the built applications, and ``binary`` is the proxy's, if these are not today's."""
 
     def __init__(
         self,
@@ -76,8 +77,10 @@ class App:
         *,
         gunicorn: str = "--threads=8",
         proxy: tuple[str, ...] = ("--principal-header=User",),
+        folder: Path = FOLDER,
+        binary: str | None = None,
     ) -> None:
-        self.site, self.name, self._stack = site, name, stack
+        self.site, self.name, self._stack, self._folder = site, name, stack, folder
         self.address = self.bare_address = free_address()
         self._processes: list[Process] = []
         self._start(
@@ -87,21 +90,22 @@ class App:
             EFFECTS=str(site.folder),
             VERSION=str(version),
             NODE_ENV="production",
-            PYTHONPATH=str(FOLDER.parents[2] / "clients/python/src"),
+            PYTHONPATH=str(folder.parents[2] / "clients/python/src"),
             GUNICORN_CMD_ARGS=f"--bind={self.address} {gunicorn}",
         )
         if name == "proxy":
             self.address = free_address()
             flags = [f"--listen={self.address}", f"--upstream=http://{self.bare_address}", *proxy]
             self._start(
-                [os.environ["TENURE_BIN"], "proxy", "--service=shop", *flags],
+                [binary or os.environ["TENURE_BIN"], "proxy", "--service=shop", *flags],
                 TENURE_ENDPOINTS=",".join(site.cluster.rpc),
             )
 
     def _start(self, command: list[str], **variables: str) -> None:
         # A credential or a region in the environment is for another cluster.
         inherited = {n: v for n, v in os.environ.items() if not n.startswith("TENURE_")}
-        self._processes.append(self._stack.enter_context(start(command, inherited | variables)))
+        process = start(command, inherited | variables, self._folder)
+        self._processes.append(self._stack.enter_context(process))
         wait_for(lambda: not self.is_alive() or listens(self.address), "it listens", START_UP)
         assert self.is_alive(), f"{command} has exited"
 

@@ -13,8 +13,6 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 TARGET = (ROOT / os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
-# The first release has no folder, because only its commands and routes are recorded.
-RELEASES = sorted(["72cc608", *(file.parent.name for file in HERE.glob("*/state.json"))])
 IS_SHORT = bool(os.environ.get("TENURE_TEST_SHORT"))
 
 

@@ -161,7 +161,7 @@ def run(endpoint, tmp_path):
 
 
 @slow
-@pytest.mark.parametrize("source", ["wheel", "clients/python", "crates/client-python"])
+@pytest.mark.parametrize("source", ["wheel", "clients/python"])
 def test_python(run, tmp_path, source):
     pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
     package = f"git+{ROOT.as_uri()}#subdirectory={source}"

@@ -13,18 +13,16 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     import pytest
 
-# Patterns for a whole "NAME: REASON". Released suites have most of these, and cannot be reworded.
+# Patterns for a whole "NAME: REASON".
 BY_DESIGN = (
-    r".*: (by design|excluded): .*",
+    r".*: by design: .*",
     r"chart/test_object_storage.py.*: slow",
     r"clients/test_generated.py.*: no generated case is selected",
     r"clients/test_rotation.py.*: java-servlet has no client of its own",
     r"clients/test_scenarios.py.*: [\w-]+ cannot [^:]+: .*",
     r"frameworks/.*: none of its applications is in TENURE_APPS",
     r"queues/.*: (only .ci/run --full plays it|the other scenarios include it)",
-    r"releases/test_edited.py.*: no test has been edited or deleted",
     r"releases/test_install.py.*: it builds the client and its dependencies again",
-    r"releases/test_interface.py.*: the last release has the types of the earlier ones",
     # Its only assumption selects a dialect.
     r"tenure.spring.LockedReceiptTest\b.*[Aa]ssumption.*",
 )

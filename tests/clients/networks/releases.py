@@ -1,17 +1,15 @@
-"""The clients of earlier releases, which today's clients must not be worse than."""
+"""The clients of the last release, which today's clients must not be worse than."""
 
 from __future__ import annotations
 
 import os
 import shlex
-import subprocess
-import sys
 from pathlib import Path
 
-from runner.catalog import ROOT, SUBJECTS
+from harness import last_release
+from runner.catalog import SUBJECTS
 
-RELEASES = ("552747d", "c81646f")
-"""0.9.0 and 0.8.0."""
+RELEASE = os.environ["TENURE_RELEASE"]
 
 
 class Drivers:
@@ -30,13 +28,11 @@ class Drivers:
         command: str = SUBJECTS[subject]["command"]
         if not release:
             return command
-        language = SUBJECTS[subject]["language"]
-        tree = self._folder / release / language
-        if not tree.exists():
-            script = ROOT.parent / "releases/released_driver.py"
-            variables = os.environ | {"TENURE_RELEASE": release}
-            subprocess.run([sys.executable, script, language, tree], env=variables, check=True)
-        there = shlex.quote(str(tree))
+        if release != RELEASE:
+            raise ValueError(f"only the clients of {RELEASE} can be built, not those of {release}")
+        last_release.build(f"tests/clients/drivers/{SUBJECTS[subject]['language']}", self._folder)
+        there = shlex.quote(str(self._folder))
+        rust_driver = Path(last_release.binary()).with_name("tenure-driver")
         command = command.replace("{root}", f"{there}/tests/clients")
-        command = command.replace("{rust_driver}", f"{there}/tenure-driver")
+        command = command.replace("{rust_driver}", shlex.quote(str(rust_driver)))
         return f"env PYTHONPATH={there}/clients/python/src {command}"

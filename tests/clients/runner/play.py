@@ -1,7 +1,4 @@
-"""Plays one trial. Each ``do_`` method is a step that a scenario can take.
-
-A step stays for as long as a released scenario uses it: see tests/releases/suites.py.
-"""
+"""Plays one trial. Each ``do_`` method is a step that a scenario can take."""
 
 from __future__ import annotations
 
@@ -175,28 +172,6 @@ class Play:
         self.do_cancel({})
         self.inbox.outcome("a")
 
-    def do_insist(self, fields: Fields) -> None:
-        """Sends a request until it is replayed. Meanwhile the handler runs ``effects`` times, for
-        these requests or an earlier one, and ends as ``action``. Each success is as ``ended``."""
-        options = dict(fields)
-        effects, action, ended = (options.pop(name) for name in ("effects", "action", "ended"))
-        for _ in polls():
-            self.do_start(options | {"call": "retry"})
-            while (report := self.inbox.take("retry")).open:
-                self.gates["retry"] = report
-                if "in" not in report.fields:
-                    effects -= 1
-                    if effects < 0 or report.fields["may_have_run"]:
-                        raise Failure(f"an action ran that must not: {brief(report.fields)}")
-                self.do_open({"call": "retry"} | ({} if "in" in report.fields else action))
-            if report.fields["outcome"] != "in_progress":
-                expect(ended, report.fields)
-            if report.fields["outcome"] == "replayed":
-                break
-        expect(
-            {"outcome": "replayed", "effects left": 0}, report.fields | {"effects left": effects}
-        )
-
     def do_over_rate(self, expected: Fields) -> None:
         """Sets a rate quota, and calls with new keys until a call is refused."""
         self.cluster.post("quotas", self.caller().policy() | {"per_second": 1})
@@ -362,20 +337,6 @@ class Play:
         if ending == "keep":
             self.do_close({})
         self.do_record({"release": "absent", "abandon": "trace", "keep": "held"}[ending])
-
-    def do_runs_or(self, ending: str) -> None:
-        """For a caller that has left: its action runs to its end, or the lease ends so."""
-        state = {"release": "absent", "abandon": "trace"}[ending]
-        name = self.name({})
-        self.inbox.outcome("a")
-        for _ in polls():
-            if self.inbox.gates():
-                self.do_began({})
-                self.do_open({})
-                return self.do_record("complete")
-            if self.record(name)["is"] == state:
-                return None
-        return self.do_record(state)
 
     def do_given_up(self, freed: Any) -> None:
         """The call ends without having heard of its grant. If its error names the attempt, the

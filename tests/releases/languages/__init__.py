@@ -1,1 +1,1 @@
-"""Each module builds one language's libraries, and lists what they break of a release's."""
+"""Each module builds programs in one language, with today's libraries or a release's."""
