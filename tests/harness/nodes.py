@@ -104,17 +104,20 @@ class Nodes(Cluster):
                     return leader
         raise Failure("the nodes do not agree on a leader")
 
-    def transfer(self) -> None:
-        """Makes another node the leader."""
+    def transfer(self, to: int | None = None) -> None:
+        """Makes the node ``to`` the leader. The default is any other node."""
         before = self.leader()
         for _ in polls():
-            self.ask("POST", "cluster/transfer", {"to": before % len(self.bound) + 1})
-            if self.leader() != before:
+            self.ask("POST", "cluster/transfer", {"to": to or before % len(self.bound) + 1})
+            leader = self.leader()
+            if leader == to or (to is None and leader != before):
                 return
         raise Failure("the leader has not changed")
 
-    def restart(self, node: int) -> None:
-        """Stops a node with SIGTERM, starts it again, and waits until it knows the leader."""
+    def restart(self, node: int, binary: str | None = None) -> None:
+        """Stops a node with SIGTERM, starts it again, and waits until it knows the leader.
+        ``binary`` is another build, which later restarts and ``run`` also use."""
+        self.binary = binary or self.binary
         self._nodes[node].terminate()
         self._nodes[node].wait(START_UP)
         self._pids.discard(self._nodes[node].pid)
