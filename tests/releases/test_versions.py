@@ -1,42 +1,27 @@
-"""What has changed since the last release has a new version, so that package managers install it.
+"""All packages have the version of the release. The version of a Go module is its commit."""
 
-Go is absent, because the version of a Go module is its commit.
-"""
-
-import os
 import re
 
-import pytest
+from checkouts import ROOT, output
 
-from checkouts import ROOT, output, source_of
-from languages import rust
-
-RELEASE = os.environ["TENURE_RELEASE"]
-LIBRARIES = [f"crates/{name.replace('_', '-')}" for name in rust.NAMES.split()]
-# The file that has the version of a package, and the other files that are shipped.
-PACKAGES = {
-    "clients/python/pyproject.toml": ["clients/python/src"],
-    "clients/typescript/package.json": ["clients/typescript/src"],
-    "clients/java/pom.xml": ["clients/java/tenure-*/src/main/*", "clients/java/tenure-*/pom.xml"],
-    "Cargo.toml": [f"{crate}/{part}" for crate in LIBRARIES for part in ("src", "Cargo.toml")],
-    "crates/cli/Cargo.toml": ["crates/*/src/*", "Cargo.lock"],
+CARGO = r'(?m)^version = "(.+)"'
+# Where each kind of file states its own version first.
+PATTERNS = {
+    "*Cargo.toml": CARGO,
+    "clients/python/pyproject.toml": CARGO,
+    "clients/typescript/package*.json": r'(?m)^  "version": "(.+)"',
+    "*pom.xml": r"<version>(.+)</version>",
 }
+# Tools of the tests, which contain no package of the release.
+TOOLS = ("tests/fuzz/Cargo.toml", "tests/queues/kafka/pom.xml")
 
 
-def version(manifest):
-    pattern = r'(?m)^(?:version = "|  "version": "|  <version>)(\d+)\.(\d+)\.(\d+)'
-    return tuple(map(int, re.search(pattern, manifest.read_text()).groups()))
-
-
-@pytest.mark.parametrize("manifest", PACKAGES)
-def test_a_changed_package_has_a_new_version(manifest):
-    changed = output("git", "diff", "--name-only", RELEASE, "--", manifest, *PACKAGES[manifest])
-    released, today = version(source_of(RELEASE) / manifest), version(ROOT / manifest)
-    assert today > released or not changed, f"raise the version in {manifest}, for:\n{changed}"
-
-
-def test_cargo_takes_todays_libraries_for_compatible():
-    """To cargo, 0.2 is as incompatible with 0.1 as 2 is with 1."""
-    released, today = version(source_of(RELEASE) / "Cargo.toml"), version(ROOT / "Cargo.toml")
-    length = 1 if released[0] else 2
-    assert today[:length] == released[:length]
+def test_all_manifests_have_one_version() -> None:
+    versions: dict[str, str] = {}
+    for files, pattern in PATTERNS.items():
+        names = output("git", "ls-files", files, *(f":!{tool}" for tool in TOOLS)).splitlines()
+        # A crate without a version has that of the workspace.
+        found = {name: re.search(pattern, (ROOT / name).read_text()) for name in names}
+        assert any(found.values()), f"no version in {files}"
+        versions |= {name: version[1] for name, version in found.items() if version}
+    assert versions == dict.fromkeys(versions, versions["Cargo.toml"])
