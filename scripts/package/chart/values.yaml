@@ -48,7 +48,6 @@ site:
   # Lets this site start a new cluster if no address in `join` responds. At one site, for the first install only.
   founder: false
   # A new cluster grants no lease until it has all `voters`, so a second founder's cluster runs no action.
-  # Images older than this chart may ignore it, and log a warning.
   waitForVoters: false
   # A Service for each pod, named as the pod. Omit it where pods are routable.
   podServices:

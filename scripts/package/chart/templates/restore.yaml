@@ -41,7 +41,6 @@ containers:
       - {{ quote . }}
       {{- end }}
     {{- if .Values.restore.otherSitesStopped }}
-    # A variable, because an older image would refuse a flag.
     env:
       - { name: OTHER_SITES_STOPPED, value: "true" }
     {{- end }}
