@@ -1,0 +1,69 @@
+"""The examples of the last release's user docs work with today's code.
+
+An example may fail only if UPGRADE_STEPS lists it, and CHANGELOG.md has its step. After a release,
+empty that table.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+
+from checkouts import IS_SHORT, ROOT
+from examples import book, go, java, python, rust, shell, typescript
+from examples.released import Example
+
+
+@dataclass(frozen=True)
+class Step:
+    error: str
+    """A part of the example's failure. Any other failure is a regression."""
+    phrase: str
+    """What the newest section of CHANGELOG.md must say under "Action needed"."""
+
+
+UPGRADE_STEPS = {
+    "shell: docs/operate/deploy.md: crates/server": Step(
+        error="the checkout has no crates/server/", phrase="--path crates/cli"
+    ),
+}
+
+EXAMPLES = [
+    replace(example, name=f"{module.__name__.rpartition('.')[2]}: {example.name}")
+    for module in (book, python, typescript, go, java, rust, shell)
+    for example in module.examples()
+]
+
+
+def actions_needed(changelog: str) -> str:
+    """The steps of the newest release, on one line."""
+    newest = re.split(r"(?m)^## ", changelog)[1]
+    steps = newest.partition("\n### Action needed\n")[2].partition("\n### ")[0]
+    return " ".join(steps.split())
+
+
+@pytest.mark.usefixtures("databases")
+@pytest.mark.parametrize(
+    "example", [it for it in EXAMPLES if not (IS_SHORT and it.is_slow)], ids=lambda it: it.name
+)
+def test_example(example: Example, tmp_path: Path) -> None:
+    if step := UPGRADE_STEPS.get(example.name):
+        with pytest.raises(AssertionError, match=re.escape(step.error)):
+            example.check(tmp_path)
+    else:
+        example.check(tmp_path)
+
+
+@pytest.mark.parametrize("name", UPGRADE_STEPS)
+def test_the_changelog_has_the_step(name: str) -> None:
+    assert [it.name for it in EXAMPLES].count(name) == 1
+    assert UPGRADE_STEPS[name].phrase in actions_needed((ROOT / "CHANGELOG.md").read_text())
+
+
+def test_only_the_newest_actions_count() -> None:
+    changelog = "# Log\n## 2\n### Action needed\na\nb\n### Added\nc\n## 1\n### Action needed\nd\n"
+    assert actions_needed(changelog) == "a b"
+    assert actions_needed(changelog.replace("Action needed", "Fixed", 1)) == ""
