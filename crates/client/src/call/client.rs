@@ -20,7 +20,7 @@ use crate::call::cluster_time::ClusterTime;
 use crate::call::config::{Config, Retry};
 use crate::call::connections::Connections;
 use crate::call::error::{CallError, Obstacle};
-use crate::call::near::{Near, Visit};
+use crate::call::home::{Home, Visit};
 use crate::call::outage::Outage;
 use crate::call::route::{CONNECTIONS, Route};
 use crate::call::send::{Failure, SendLimits, send};
@@ -55,7 +55,7 @@ pub struct Client {
     pub(crate) shared: Arc<Shared>,
     route: Arc<Route>,
     /// None without a region.
-    pub(crate) near: Option<Arc<Near>>,
+    pub(crate) home: Option<Arc<Home>>,
     /// See [`Client::dormant`].
     _connections: Option<Arc<Connections>>,
     timeout: Duration,
@@ -82,7 +82,7 @@ pub(crate) struct Shared {
     /// The route of background work. It is not that of the heartbeats, which a large result would
     /// hold up.
     behind: Arc<Route>,
-    near_behind: Option<Arc<Near>>,
+    home_behind: Option<Arc<Home>>,
     pub(crate) holder: Holder,
     pub(crate) clock: Arc<dyn BootTime>,
     pub(crate) time: Arc<ClusterTime>,
@@ -192,20 +192,20 @@ impl Client {
         let route = Arc::new(Route::new(config, net));
         let clock = clock.unwrap_or_else(|| Arc::new(RealBootTime));
         let time = Arc::<ClusterTime>::default();
-        let near = region.map(|_| Near::new(Arc::clone(&route)));
+        let home = region.map(|_| Home::new(Arc::clone(&route)));
         // A connection lives in the runtime that has made it.
         let for_thread = || {
             if !has_thread {
-                return (Arc::clone(&route), near.clone());
+                return (Arc::clone(&route), home.clone());
             }
             let route = Arc::new(route.beside());
-            let near = near.as_ref().map(|near| near.beside(&route));
-            (route, near)
+            let home = home.as_ref().map(|home| home.beside(&route));
+            (route, home)
         };
-        let ((behind, near_behind), heartbeats) = (for_thread(), for_thread());
+        let ((behind, home_behind), heartbeats) = (for_thread(), for_thread());
         let connections = Connections([
-            (Arc::clone(&route), near.clone()),
-            (Arc::clone(&behind), near_behind.clone()),
+            (Arc::clone(&route), home.clone()),
+            (Arc::clone(&behind), home_behind.clone()),
             heartbeats.clone(),
         ]);
         let lease_manager = LeaseManager::new(
@@ -226,7 +226,7 @@ impl Client {
             wait_log: WaitLog::default(),
             pending: Arc::default(),
             behind,
-            near_behind,
+            home_behind,
             holder,
             clock,
             time,
@@ -239,7 +239,7 @@ impl Client {
         Ok(Self {
             shared: Arc::new(shared),
             route,
-            near,
+            home,
             _connections: Some(Arc::new(connections)),
             timeout,
             trace: None,
@@ -287,8 +287,8 @@ impl Client {
 
     /// A copy of this client for background work, on a connection that outlives the caller's runtime.
     pub(crate) fn behind(&self) -> Self {
-        let Shared { behind, near_behind, .. } = &*self.shared;
-        Self { route: Arc::clone(behind), near: near_behind.clone(), ..self.clone() }
+        let Shared { behind, home_behind, .. } = &*self.shared;
+        Self { route: Arc::clone(behind), home: home_behind.clone(), ..self.clone() }
     }
 
     /// Turns this into a client that can still call, but keeps no connection of a dropped client open
@@ -578,8 +578,8 @@ impl Client {
         let mut pauses = self.shared.retry.pauses();
         let trace = trace::current().or(self.trace);
         let mut before = None;
-        let (mut near, near_deadline) = self.near(|| ask(wait), repeat, deadline).await.unzip();
-        let mut goes_near = near.is_some();
+        let (mut home, home_deadline) = self.home(|| ask(wait), repeat, deadline).await.unzip();
+        let mut goes_home = home.is_some();
         let was_in_doubt = self.is_in_doubt();
         let ask = |left| {
             self.set_in_doubt(true);
@@ -591,12 +591,12 @@ impl Client {
             let longest = Instant::now() + if polls { Duration::ZERO } else { SEND_WAIT_MAX };
             let limits = SendLimits {
                 waits_until: waits_until.min(longest),
-                deadline: near_deadline.filter(|_| goes_near).unwrap_or(deadline),
+                deadline: home_deadline.filter(|_| goes_home).unwrap_or(deadline),
                 send_timeout: self.shared.send_timeout,
                 is_repeatable: repeat != Repeat::Nameless,
                 withdraws: self.in_doubt.is_some(),
             };
-            let first = near.as_ref().filter(|_| goes_near).map(|it| Arc::clone(&it.connection));
+            let first = home.as_ref().filter(|_| goes_home).map(|it| Arc::clone(&it.connection));
             let sent_at = Instant::now();
             let sent = send(&self.route, first, &ask, limits, trace, extension.clone()).await;
             if let Err(failure) = &sent {
@@ -614,7 +614,7 @@ impl Client {
                     continue;
                 }
                 Ok((reply, details)) => {
-                    if let (Some(region), Some(failed), false) = (&self.near, &near, goes_near) {
+                    if let (Some(region), Some(failed), false) = (&self.home, &home, goes_home) {
                         region.leave(failed);
                     }
                     return Ok(Delivered { reply, details, unsettled });
@@ -636,16 +636,16 @@ impl Client {
                 }
             };
             let is_overloaded = matches!(obstacle, Obstacle::Refusal(Refusal::Overloaded { .. }));
-            if let (Some(region), Some(failed), true) = (&self.near, &mut near, goes_near) {
+            if let (Some(region), Some(failed), true) = (&self.home, &mut home, goes_home) {
                 failed.cost = sent_at.max(limits.waits_until).elapsed();
                 let is_unknown = matches!(obstacle, Obstacle::Refusal(Refusal::OutcomeUnknown));
-                goes_near = is_unknown && region.takes_retry(failed);
-                if !goes_near && asked_pause.is_zero() && !is_overloaded {
+                goes_home = is_unknown && region.takes_retry(failed);
+                if !goes_home && asked_pause.is_zero() && !is_overloaded {
                     self.route.avoid(failed.connection.address());
                 }
                 // With so little time left, the leader may never get to show that it answers.
                 let left = deadline.saturating_duration_since(Instant::now());
-                if !goes_near && left < self.timeout() / 2 {
+                if !goes_home && left < self.timeout() / 2 {
                     region.leave(failed);
                 }
             }
@@ -677,13 +677,13 @@ impl Client {
     }
 
     /// The region's node if it gets the first send of a request, and the deadline of that send.
-    async fn near(
+    async fn home(
         &self,
         ask: impl FnOnce() -> Ask,
         repeat: Repeat,
         deadline: Instant,
     ) -> Option<(Visit, Instant)> {
-        let near = self.near.as_ref()?;
+        let home = self.home.as_ref()?;
         let ask = Some(ask()).filter(|ask| !is_of_operator(ask, repeat))?;
         // Most of a lease, and half of the call's time, are left to reach the leader.
         let timeout = shortest_extension(&ask)
@@ -694,7 +694,7 @@ impl Client {
             Some(timeout) => Instant::now() + timeout,
             None => deadline,
         };
-        Some((near.visit(deadline).await?, deadline))
+        Some((home.visit(deadline).await?, deadline))
     }
 }
 

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use crate::call::near::Near;
+use crate::call::home::Home;
 use crate::call::route::Route;
 
 /// The routes of calls, of background work and of heartbeats. A withdrawal that will be repeated
 /// keeps the routes alive for over a minute, which should not keep their sockets open.
 #[derive(Debug)]
-pub(super) struct Connections(pub(super) [(Arc<Route>, Option<Arc<Near>>); 3]);
+pub(super) struct Connections(pub(super) [(Arc<Route>, Option<Arc<Home>>); 3]);
 
 impl Drop for Connections {
     fn drop(&mut self) {
-        for (route, near) in &self.0 {
+        for (route, home) in &self.0 {
             route.disconnect();
-            near.iter().for_each(|near| near.disconnect());
+            home.iter().for_each(|home| home.disconnect());
         }
     }
 }

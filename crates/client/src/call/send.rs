@@ -66,18 +66,18 @@ pub(crate) struct SendLimits {
     pub(crate) withdraws: bool,
 }
 
-/// Sends a request once, to `near` or else by the route. `ask` makes it from the wait that is left.
+/// Sends a request once, to `home` or else by the route. `ask` makes it from the wait that is left.
 pub(crate) async fn send(
     route: &Arc<Route>,
-    near: Option<Arc<Connection>>,
+    home: Option<Arc<Connection>>,
     ask: impl FnOnce(Duration) -> Ask,
     limits: SendLimits,
     trace: Option<TraceParent>,
     extension: Option<Extension>,
 ) -> Result<(Reply, Vec<Detail>), Failure> {
-    let is_home = near.is_some();
-    let connection = match near {
-        Some(near) => near,
+    let is_home = home.is_some();
+    let connection = match home {
+        Some(home) => home,
         None => route.connection(limits.deadline).await.map_err(Failure::unsent)?,
     };
     let now = Instant::now();
@@ -132,15 +132,15 @@ fn may_grant(ask: &Ask, extension: Option<&Extension>) -> bool {
 /// other calls may have more time.
 pub(crate) async fn send_late(
     route: &Arc<Route>,
-    near: Option<Arc<Connection>>,
+    home: Option<Arc<Connection>>,
     places: u32,
     make: impl FnOnce() -> Option<Ask>,
     connect: Duration,
     budget: Duration,
 ) -> Result<Option<Reply>, Failure> {
-    let is_home = near.is_some();
-    let connection = match near {
-        Some(near) => near,
+    let is_home = home.is_some();
+    let connection = match home {
+        Some(home) => home,
         None => route.connection(Instant::now() + connect).await.map_err(Failure::unsent)?,
     };
     let sent_at = Instant::now();

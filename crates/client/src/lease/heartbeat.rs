@@ -22,7 +22,7 @@ use tracing::warn;
 
 use crate::call::cluster_time::ClusterTime;
 use crate::call::config::Retry;
-use crate::call::near::{Near, Visit};
+use crate::call::home::{Home, Visit};
 use crate::call::route::Route;
 use crate::call::send::{Failure, send_late};
 use crate::call::settle::asked_pause;
@@ -41,7 +41,7 @@ const ALONG_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct LeaseManager {
     route: Arc<Route>,
-    near: Option<Arc<Near>>,
+    home: Option<Arc<Home>>,
     /// Whether heartbeats run on their own thread.
     has_thread: bool,
     clock: Arc<dyn BootTime>,
@@ -61,7 +61,7 @@ struct State {
     /// When the heartbeat task wakes up. `None` if there is no task.
     sleeps_until: Option<Duration>,
     /// The region's node, if it has failed a heartbeat and no other node has answered one since.
-    failed_near: Option<Visit>,
+    failed_home: Option<Visit>,
 }
 
 /// A lease that gets heartbeats.
@@ -125,7 +125,7 @@ impl State {
 
 impl LeaseManager {
     pub(crate) fn new(
-        (route, near): (Arc<Route>, Option<Arc<Near>>),
+        (route, home): (Arc<Route>, Option<Arc<Home>>),
         has_thread: bool,
         clock: Arc<dyn BootTime>,
         time: Arc<ClusterTime>,
@@ -133,7 +133,7 @@ impl LeaseManager {
         retry: Retry,
     ) -> Arc<Self> {
         let (wake, state) = (Arc::default(), Mutex::default());
-        Arc::new(Self { route, near, has_thread, clock, time, send_timeout, retry, wake, state })
+        Arc::new(Self { route, home, has_thread, clock, time, send_timeout, retry, wake, state })
     }
 
     /// The runtime for heartbeats, and for what goes on behind calls. It is that of the
@@ -222,32 +222,32 @@ impl LeaseManager {
         let mut beat = Beat { manager: &self, ids, sent: Vec::new(), sent_at: Duration::ZERO };
         let make = || beat.make();
         let (connect, until) = (connect.max(timeout), Instant::now() + timeout);
-        let (near, places) = (self.near(until).await, places_for(bytes));
-        if near.is_some() {
+        let (home, places) = (self.home(until).await, places_for(bytes));
+        if home.is_some() {
             // The search for the node counts, so that the leader has the rest of the lease.
             timeout = until.saturating_duration_since(Instant::now());
         }
-        let (first, sent_at) = (near.as_ref().map(|it| Arc::clone(&it.connection)), Instant::now());
+        let (first, sent_at) = (home.as_ref().map(|it| Arc::clone(&it.connection)), Instant::now());
         let reply = send_late(&self.route, first, places, make, connect, timeout).await;
-        self.judge_near(near, sent_at, &reply);
+        self.judge_home(home, sent_at, &reply);
         beat.settle(reply);
     }
 
     /// The region's node, unless it has just failed.
-    async fn near(&self, deadline: Instant) -> Option<Visit> {
-        let near = self.near.as_ref().filter(|_| self.lock().failed_near.is_none())?;
-        near.visit(deadline).await
+    async fn home(&self, deadline: Instant) -> Option<Visit> {
+        let home = self.home.as_ref().filter(|_| self.lock().failed_home.is_none())?;
+        home.visit(deadline).await
     }
 
     /// After a failure of the region's node, heartbeats go to the leader. Calls follow once it has
     /// answered: until then the whole region may be cut off, whose node still answers duplicates.
-    fn judge_near(
+    fn judge_home(
         &self,
         used: Option<Visit>,
         sent_at: Instant,
         reply: &Result<Option<Reply>, Failure>,
     ) {
-        let Some(near) = &self.near else { return };
+        let Some(home) = &self.home else { return };
         let is_answered = match reply {
             Ok(None) => return,
             Ok(Some(Reply::Batch(answers))) => answers.iter().any(Result::is_ok),
@@ -257,11 +257,11 @@ impl LeaseManager {
             Some(mut failed) if !is_answered => {
                 failed.cost = sent_at.elapsed();
                 self.route.avoid(failed.connection.address());
-                self.lock().failed_near = Some(failed);
+                self.lock().failed_home = Some(failed);
             }
             None if is_answered => {
-                let failed = self.lock().failed_near.take();
-                failed.iter().for_each(|failed| near.leave(failed));
+                let failed = self.lock().failed_home.take();
+                failed.iter().for_each(|failed| home.leave(failed));
             }
             Some(_) | None => {}
         }

@@ -108,13 +108,13 @@ pub(super) async fn acquire_batch(
 /// Fills in the replays that the region's node knows, and returns whether it knows all. It does not
 /// wait for the batch to fail: by then a node that is cut off has stopped answering.
 async fn look_up(client: &Client, acquires: &[Acquire], known: &[OnceLock<Replay>]) -> bool {
-    let Some(near) = &client.near else { return false };
-    if !near.is_left() {
+    let Some(home) = &client.home else { return false };
+    if !home.is_left() {
         sleep(OVERDUE.min(client.timeout() / 4)).await;
     }
     let mut lookups = Vec::new();
     for (acquire, known) in acquires.iter().zip(known) {
-        lookups.push(async move { known.set(near.lookup(acquire, client.timeout()).await?).ok() });
+        lookups.push(async move { known.set(home.lookup(acquire, client.timeout()).await?).ok() });
     }
     join_all(lookups).await.iter().all(Option::is_some)
 }

@@ -53,11 +53,11 @@ pub(crate) async fn ask(
     wait: Duration,
 ) -> Result<Answered, CallError> {
     // A duplicate neither queues behind first attempts, nor follows them to the leader.
-    if let Some(near) = &client.near
-        && (client.shared.admission.is_full() || near.is_left())
+    if let Some(home) = &client.home
+        && (client.shared.admission.is_full() || home.is_left())
     {
         let began = Instant::now();
-        if let Some(replay) = Box::pin(near.lookup(&acquire, client.timeout())).await {
+        if let Some(replay) = Box::pin(home.lookup(&acquire, client.timeout())).await {
             return Ok(Answered::plain(AcquireOutcome::Replay(replay), client.shared.clock.now()));
         }
         client = client.with_timeout(client.timeout().saturating_sub(began.elapsed()));

@@ -1,4 +1,4 @@
-//! The connection to the nearest node of the client's region.
+//! The connection to the home node: the nearest node of the client's region.
 //!
 //! That node may know the result of a duplicate, and learns of a commit before the leader could tell
 //! it. So it gets the first send of each call, except an operator's. Retries go to the leader.
@@ -28,7 +28,7 @@ const RELAPSE: Duration = Duration::from_secs(10);
 const NODE_TIMEOUT: Duration = Duration::from_millis(2900);
 /// The maximum time after a search that has found nothing.
 const SEARCH_GAP: Duration = Duration::from_secs(10);
-/// Calls wait this long for a search of a new client. A node that needs longer is not near.
+/// Calls wait this long for a search of a new client. A node that needs longer is too far away.
 const FIRST_SEARCH: Duration = Duration::from_millis(500);
 /// Longest time for a read that the node can answer by itself.
 const LOOKUP: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ const LOOKUP: Duration = Duration::from_millis(500);
 const MAX_LOOKUPS: usize = 128;
 
 #[derive(Debug)]
-pub(crate) struct Near {
+pub(crate) struct Home {
     route: Arc<Route>,
     state: Mutex<State>,
     lookups: Semaphore,
@@ -84,7 +84,7 @@ impl State {
     }
 }
 
-impl Near {
+impl Home {
     pub(crate) fn new(route: Arc<Route>) -> Arc<Self> {
         Self::sharing(route, Arc::default())
     }
