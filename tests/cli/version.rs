@@ -10,7 +10,7 @@ fn the_command_the_status_and_the_metrics_name_the_release_and_the_commit() {
     let printed = |words| String::from_utf8(tenure(words).output().unwrap().stdout).unwrap();
     let said: Value = serde_json::from_str(&printed(&["version", "-o", "json"])).unwrap();
     let release = said["version"].as_str().unwrap();
-    assert!(include_str!("../../crates/cli/Cargo.toml").contains(&format!("\"{release}\"")));
+    assert_eq!(release, env!("CARGO_PKG_VERSION"));
     let commit = said["commit"].as_str().map(|commit| format!("+{commit}"));
     let build = format!("{release}{}", commit.unwrap_or_default());
     assert_eq!(printed(&["version"]), format!("tenure {build}\n"));
