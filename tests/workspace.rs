@@ -135,7 +135,6 @@ const LAYERS: [(&str, &[&str]); 3] = [
             "with_source",
             "builder",
             "blocking",
-            "earlier_names",
         ],
     ),
     (

@@ -51,10 +51,10 @@ fn the_binary_has_no_seeded_bugs() {
 #[test]
 fn a_steal_policy_names_a_scope_or_a_prefix() {
     let cluster = Cluster::start();
-    assert_eq!(run(&cluster, &["steal", "policy", "--prefix", "shop.", "manual"]).0, 0);
+    assert_eq!(run(&cluster, &["lease", "policy", "--prefix", "shop.", "manual"]).0, 0);
     assert_eq!(run(&cluster, &["lease", "policy", "shop.mail", "auto"]).0, 0);
     let listed = json!({ "manual": [], "manual_prefixes": ["shop."], "auto": ["shop.mail"] });
-    assert_eq!(run(&cluster, &["steal", "policies"]), (0, listed));
+    assert_eq!(run(&cluster, &["lease", "policies"]), (0, listed));
 }
 
 #[test]
@@ -364,7 +364,7 @@ fn a_payload_that_is_too_large_exits_with_7_and_no_quorum_with_9_or_8() {
         cluster.resume(id);
     }
     cluster.wait_ready();
-    let status = ["cluster", "status", "-o", "json", "--http"];
+    let status = ["cluster", "status", "-o", "json", "--endpoints"];
     let nowhere = tenure(&[&status[..], &[&Ports::draw().http(1)]].concat()).output().unwrap();
     assert_eq!(nowhere.status.code(), Some(8));
     cluster.assert_sound();
@@ -583,7 +583,7 @@ fn nodes_can_join_be_promoted_lead_and_be_removed_for_good() {
     let all = addresses(&cluster);
     let admin = |arguments: &[&str]| {
         let mut command = tenure(&["cluster"]);
-        command.args(arguments).args(["-o", "json", "--http", &all]);
+        command.args(arguments).args(["-o", "json", "--endpoints", &all]);
         let output = command.output().unwrap();
         json_of(&output)
     };

@@ -110,7 +110,7 @@ fn a_cluster_for_tests_is_refused_data_and_other_machines() {
 fn another_cluster_is_told_apart_by_one_line() {
     let product = tenure_jepsen::cluster::Cluster::of(1);
     let http = product.nodes()[0].http.clone();
-    let refused = output(&["test", "clock", "advance", "30s", "--http", &http]);
+    let refused = output(&["test", "clock", "advance", "30s", "--endpoints", &http]);
     let stderr = String::from_utf8_lossy(&refused.stderr);
     assert_eq!((refused.status.code(), stderr.lines().count()), (Some(1), 1), "{stderr}");
     assert!(stderr.contains("tenure dev --test"), "{stderr}");

@@ -52,9 +52,9 @@ fn commands_mean_what_was_written_and_show_text_as_text() {
     let json =
         |line: &str| serde_json::from_str::<Value>(&run(&format!("{line} -o json"))).unwrap();
 
-    run("steal policy shop.* Manual");
+    run("lease policy shop.* Manual");
     assert!(run("list --state In-Progress -o JSON").starts_with('{'));
-    assert_eq!(json("steal policies")["manual_prefixes"], json!(["shop."]));
+    assert_eq!(json("lease policies")["manual_prefixes"], json!(["shop."]));
     run("quota set team-a/* --records 5");
     run("quota remove --prefix team-a/");
 
@@ -85,7 +85,7 @@ fn a_name_that_looks_like_a_list_or_a_pattern_is_warned_of() {
             "credential create --role worker:{mail,billing}",
             "is treated as one name, including its '{'",
         ),
-        ("steal policy pay|refund manual", "is treated as one name, including its '|'"),
+        ("lease policy pay|refund manual", "is treated as one name, including its '|'"),
         ("quota set team-*/mail --records 1", "is treated as one name, including its '*'"),
         ("list team-*", "is not a wildcard"),
         ("erase mail --prefix alice/*", "is not a wildcard"),

@@ -86,7 +86,7 @@ pub(crate) fn serve(node: &Node, data_dir: &Path, more: &[&str]) -> Process {
 fn join(first: &Node, node: &Node, data_dir: &Path) -> Process {
     let url = format!("http://{}", first.http);
     let process = serve(node, data_dir, &["--join", &url]);
-    let (code, _, err) = run(&["cluster", "promote", &node.id.to_string(), "--http", &url]);
+    let (code, _, err) = run(&["cluster", "promote", &node.id.to_string(), "--endpoints", &url]);
     assert_eq!(code, 0, "{err}");
     process
 }

@@ -73,18 +73,8 @@ pub fn with_reason(body: &[u8]) -> Result<(Release, String), Refusal> {
     Ok((read_release(&mut fields, None)?, reason))
 }
 
-/// The body of a [`complete`] with a `reason`: an operator records that the action has happened.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`], [`Refusal::PayloadTooLarge`].
-pub fn complete_with_reason(body: &[u8]) -> Result<(Complete, String), Refusal> {
-    let mut fields = Fields::read(body)?;
-    let reason = read_reason(&mut fields)?;
-    Ok((read_complete(&mut fields, None)?, reason))
-}
-
-/// The body of an operator's complete, as for [`complete_with_reason`], with the `fingerprint?` that
-/// the record must have.
+/// The body of a [`complete`] by which an operator records that the action has happened. It also has a
+/// `reason`, and the `fingerprint?` that the record must have.
 ///
 /// # Errors
 /// [`Refusal::InvalidArgument`], [`Refusal::PayloadTooLarge`].

@@ -31,8 +31,6 @@ pub const MAGIC: [u8; 8] = *b"tenure\r\n";
 pub const PROTOCOLS: Versions = Versions { min: 3, max: 12 };
 /// Largest handshake, in bytes.
 pub const HANDSHAKE_BYTES: usize = 4096;
-/// The name of [`HANDSHAKE_BYTES`] in earlier releases.
-pub const GREETING_BYTES: usize = HANDSHAKE_BYTES;
 /// The reason with which a secured node refuses a handshake in plain text. Clients compare it, because
 /// no retry can help them.
 pub const SPEAKS_TLS: &str = "this node speaks only TLS: give the CA of its cluster";

@@ -122,15 +122,6 @@ pub struct Vitals {
     pub tls_not_after_s: Option<i64>,
 }
 
-/// The body of `GET /v1/scopes/{scope}/keys/{key}/history`: one page, newest first.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct RecordHistory {
-    /// The committed commands that name the record. A node adds the outcome to each.
-    pub commands: Vec<LoggedCommand>,
-    /// `before` of the next page. None at the beginning of the log.
-    pub next_before: Option<u64>,
-}
-
 /// A command in the log, without its attempt and its payload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct LoggedCommand {

@@ -100,8 +100,6 @@ pub use cluster::{
     SILENT_MS, Scrubbed, SnapshotTaken,
 };
 pub use exit::exit_code;
-/// The name of [`handshake`] in earlier releases.
-pub use handshake as greeting;
 pub use json::Fields;
 pub use problem::{Code, Outcome, Row};
 pub use refusal::{NEXT_ID, NodeAddress, Refusal};

@@ -6,12 +6,12 @@
 use serde::Serialize;
 use tenure_state_machine::access::Grants;
 use tenure_state_machine::access::{AccessChange, CredentialId, CredentialText};
-use tenure_state_machine::placement::{Placement, Preference};
+use tenure_state_machine::placement::Preference;
 use tenure_state_machine::policy::{Policies, Steal};
 use tenure_state_machine::{At, Name};
 
 use crate::cause::Cause;
-use crate::cluster::{ClusterReport, ClusterStatus, Measurements, SnapshotTaken};
+use crate::cluster::{ClusterReport, Measurements, SnapshotTaken};
 use crate::credentials::ListedCredential;
 use crate::extension::{Detail, in_whole_batch, not_kept_of};
 use crate::frame::{Decided, Reply, Waited};
@@ -309,16 +309,9 @@ impl Response {
         }
     }
 
-    /// The response to `GET /v1/cluster`. `insecure` says that the node is open to everybody who
-    /// reaches it.
+    /// The response to `GET /v1/cluster`.
     #[must_use]
-    pub fn cluster(status: ClusterStatus, placement: &Placement, insecure: bool) -> Self {
-        Self::measured(&ClusterReport::new(status, placement, insecure), &Measurements::default())
-    }
-
-    /// As [`Response::cluster`], with what the node has measured.
-    #[must_use]
-    pub fn measured(report: &ClusterReport, measurements: &Measurements) -> Self {
+    pub fn cluster(report: &ClusterReport, measurements: &Measurements) -> Self {
         #[derive(Serialize)]
         struct Both<'a> {
             #[serde(flatten)]

@@ -17,8 +17,8 @@ use tenure_api::frame::{
 use tenure_api::handshake::{self, Build, Hello, PROTOCOLS, Role};
 use tenure_api::quotas::{self, ListedQuota};
 use tenure_api::{
-    ClusterStatus, Code, Content, Listed, Member, MemberRole, NodeAddress, NodeRole, Outcome,
-    Refusal, Response, SnapshotTaken, View, ViewState, exit_code,
+    ClusterReport, ClusterStatus, Code, Content, Listed, Measurements, Member, MemberRole,
+    NodeAddress, NodeRole, Outcome, Refusal, Response, SnapshotTaken, View, ViewState, exit_code,
 };
 use tenure_state_machine::access::{
     AccessChange, AccessDone, AccessRefused, CredentialId, CredentialText, Grants, Principal,
@@ -292,6 +292,11 @@ fn erased() -> [Erased; 2] {
     [Erased { next: Some(erase_from()), pending: Vec::new(), ..complete.clone() }, complete]
 }
 
+fn cluster(insecure: bool) -> Response {
+    let report = ClusterReport::new(status(), &Placement::default(), insecure);
+    Response::cluster(&report, &Measurements::default())
+}
+
 fn status() -> ClusterStatus {
     let member = |id: u64, role, matched_index| Member {
         id,
@@ -379,8 +384,8 @@ fn everything() -> Vec<(&'static str, Response, Option<u8>)> {
     let hash = "00ff".into();
     let taken = SnapshotTaken { index: 40, term: 3, bytes: 5000, hash };
     all.extend([
-        ("cluster", Response::cluster(status(), &Placement::default(), false), None),
-        ("cluster-insecure", Response::cluster(status(), &Placement::default(), true), None),
+        ("cluster", cluster(false), None),
+        ("cluster-insecure", cluster(true), None),
         ("snapshot", Response::snapshot(&taken), None),
         ("http", Response::forbidden("the Origin is not this node's"), None),
         ("http", Response::not_found(), None),
@@ -439,7 +444,7 @@ fn every_json_answer_is_json_and_problems_agree_with_the_table() {
 
 #[test]
 fn a_client_can_read_the_status_of_a_cluster() {
-    let body = Response::cluster(status(), &Placement::default(), false).body;
+    let body = cluster(false).body;
     assert_eq!(serde_json::from_slice::<ClusterStatus>(&body).unwrap(), status());
 }
 

@@ -206,7 +206,6 @@ pub(crate) enum Command {
     /// to run again. It removes nothing, and lists what the file does not declare.
     Apply(apply::Args),
     /// Set the takeover policy, or resolve a stuck lease
-    #[command(visible_alias = "steal")]
     Lease(lease::Args),
     /// Print a new admin credential when all are lost; run it on the leader's machine
     ///

@@ -151,7 +151,7 @@ fn without_a_cluster_commands_are_unavailable() {
         assert_eq!(problem(&output)["code"], "no_leader", "{command:?}");
         assert!(!output.stderr.is_empty(), "{command:?}");
     }
-    let output = output(&["cluster", "status", "--http", &format!("http://{address}")]);
+    let output = output(&["cluster", "status", "--endpoints", &format!("http://{address}")]);
     assert_eq!(output.status.code(), Some(8));
     assert!(output.stdout.is_empty() && !output.stderr.is_empty());
 }

@@ -193,9 +193,6 @@
 //!   still take the record for one lease.
 //! - The client is made for Linux. It compiles for macOS, too, but no test runs it there. A lease
 //!   needs a clock that goes on while the machine is suspended.
-//! - The types of the protocol ([`Command`], [`Answer`], [`Refusal`] and their parts) are exhaustive,
-//!   and never gain a variant or a field, so a `match` on them keeps compiling. New data of the
-//!   protocol goes into new types that are `#[non_exhaustive]`.
 //! - Frames are encrypted only with [`ClientBuilder::tls`] or an `https://` endpoint. A secured
 //!   cluster also wants [`ClientBuilder::credential`].
 
@@ -208,7 +205,6 @@ pub mod blocking;
 mod builder;
 mod call;
 mod consume;
-mod earlier_names;
 mod events;
 mod lease;
 mod lock;
@@ -228,8 +224,6 @@ pub use call::operations::{
 };
 pub use consume::Consume;
 pub use consume::outcome::{ConsumeError, Consumed, RetryCause, RetryLater};
-#[allow(deprecated, reason = "they are for the programs that use them")]
-pub use earlier_names::*;
 pub use events::{Event, Observer};
 pub use lease::boottime::{BootTime, ManualBootTime, RealBootTime, Sleep};
 pub use lease::ending::{Cause, Ending, OnError};

@@ -107,13 +107,9 @@ mod time;
 
 pub use build_name::set_build_name;
 pub use config::slots::Slots;
-/// The name of [`Slots`] in earlier releases.
-pub use config::slots::Slots as Places;
 pub use config::{Config, Policy, Profile};
 pub use error::StartError;
 pub use membership::newcomer::Newcomer;
-/// The name of [`JoinMode`] in earlier releases.
-pub use node::JoinMode as Admission;
 pub use node::{JoinMode, Node, Setup};
 pub use observe::metrics::{Process, ProcessUsage};
 pub use observe::spans::{Exporter, Span, TracedRequest, Tracing};

@@ -97,7 +97,3 @@ pub const CREDENTIALS_OF_ADMINS: usize = 16;
 /// Most bytes of all credentials. They are kept in memory, and in one value on disk. 10 000 with a
 /// few scopes each fit. The places of admins have 1 KiB each beside that.
 pub const CREDENTIALS_BYTES: usize = 8 * 1024 * 1024;
-
-/// The name of [`POLICIES`] in earlier releases.
-#[deprecated(note = "use `POLICIES`")]
-pub const MANUAL_SCOPES: usize = POLICIES;

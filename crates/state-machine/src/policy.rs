@@ -13,9 +13,8 @@
 //!   first, and then that of the longest prefix. `auto` is kept only while it is an exception to a
 //!   manual prefix.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -45,10 +44,6 @@ pub struct SetPolicy {
     /// The scope's policy from now on.
     pub steal: Steal,
 }
-
-/// The scopes whose own policy is [`Steal::Manual`].
-#[deprecated(note = "use `Policies`, which also has prefixes")]
-pub type ManualScopes = Arc<BTreeSet<String>>;
 
 /// All policies. This is a stored form: a change of its fields is a format change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -113,14 +113,6 @@ pub struct Quota {
     pub counting: Option<Counting>,
 }
 
-/// All quotas without their counters.
-#[deprecated(note = "use `Vec<Quota>`")]
-pub type QuotaTable = Vec<Quota>;
-
-/// The counters of all quotas, in the order of the table.
-#[deprecated(note = "use `Vec<u64>`")]
-pub type QuotasUsed = Vec<u64>;
-
 impl QuotaChange {
     /// The first cluster version with quotas.
     pub const SINCE: ClusterVersion = ClusterVersion(3);

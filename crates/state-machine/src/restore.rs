@@ -32,15 +32,6 @@ pub use crate::token::TOKEN_FLOOR_MAX;
 use crate::token::Token;
 pub use epoch::Epoch;
 
-/// The last token of the [`Epoch`] after a cluster that was itself never restored.
-///
-/// # Errors
-/// As [`Epoch::after`].
-#[deprecated(note = "use `Epoch::after`, which also orders the restores of restored clusters")]
-pub fn tokens_from(old: &Counters, unix_ms: u64, floor: u64) -> Result<u64, Invalid> {
-    Epoch::after(old, 1, unix_ms, floor).map(|epoch| epoch.last_token)
-}
-
 /// Checks a token with which a cluster is to begin.
 ///
 /// # Errors
@@ -259,16 +250,6 @@ mod tests {
         let mut new = succeeded(&old);
         let acquired = at(&mut new, 4_000_000, acquire("short", "d", 30_000));
         assert!(matches!(acquired, Answer::Acquired { took_over: None, .. }), "{acquired:?}");
-    }
-
-    #[test]
-    #[expect(deprecated, reason = "this is what is tested")]
-    fn the_earlier_function_gives_a_token_above_the_state_and_the_floor() {
-        let old = Counters { last_token: 5 << 50, ..Counters::default() };
-        let from = |floor| tokens_from(&old, 1_797_000_000_000, floor);
-        assert!(from(0).unwrap() > old.last_token + (1 << 32));
-        assert!(from(6 << 50).unwrap() > 6 << 50);
-        assert!(from(TOKEN_FLOOR_MAX + 1).is_err());
     }
 
     #[test]

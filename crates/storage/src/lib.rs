@@ -183,8 +183,6 @@ pub use data_dir::{DirLock, has_unsaved_log};
 pub use fail::FailStop;
 pub use log::{EntryTimes, LogLoss, LogStore, LogTimes, SyncedLog};
 pub use observe::{Changes, LogCounters, Observer, StateCounters};
-/// The name of [`reassign_node_id`] in earlier releases.
-pub use open::reassign_node_id as hand_over;
 pub use open::{Disk, Identity, OpenError, SeenVoters, Storage, open, open_as, reassign_node_id};
 pub use simulated::SimulatedDisk;
 pub use state::entries::{AppliedEntry, EntryObserver};

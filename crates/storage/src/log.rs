@@ -217,17 +217,6 @@ impl LogStore {
         self.committed().map(|id| id.index)
     }
 
-    /// For how long the current write has kept a committed entry from being durable here. Zero,
-    /// unless this disk is slower than those of a majority.
-    #[must_use]
-    pub fn keeps_back(&self) -> Duration {
-        if !self.shared.memory.read().has_committed_pending() {
-            return Duration::ZERO;
-        }
-        let writing = *self.shared.writing.lock();
-        writing.map_or(Duration::ZERO, |since| since.elapsed())
-    }
-
     /// How long a sync takes: the shorter of the last two, or the age of a pending one if that is more.
     #[must_use]
     pub fn sync_latency(&self) -> Duration {

@@ -28,7 +28,7 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use parking_lot::{Mutex, RwLock};
 use tenure_state_machine::access::Access;
 use tenure_state_machine::placement::Placement;
-use tenure_state_machine::policy::{self, Policies, Steal};
+use tenure_state_machine::policy::Policies;
 use tenure_state_machine::{ClusterVersion, Founding, NameKey, Quotas, snapshot, time};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
@@ -278,14 +278,6 @@ impl StateStore {
     #[must_use]
     pub fn policies(&self) -> Arc<Policies> {
         Arc::clone(&self.shared.live.read().meta.counters.policies)
-    }
-
-    /// The scopes with a manual steal policy of their own, as of the last applied entry.
-    #[must_use]
-    #[deprecated(note = "use `policies`, which also has prefixes")]
-    #[allow(deprecated, reason = "its type is as old")]
-    pub fn manual_scopes(&self) -> policy::ManualScopes {
-        Arc::new(self.policies().scopes(Steal::Manual).into_iter().map(str::to_owned).collect())
     }
 
     /// The credentials, and the position at which they were read.

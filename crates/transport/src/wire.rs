@@ -200,15 +200,6 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         handshake::read(&frame).map_err(|error| Broken::Ungreeted(Arc::new(error)))
     }
 
-    /// The name of [`Frames::handshake`] in earlier releases.
-    ///
-    /// # Errors
-    /// The errors of [`Frames::handshake`].
-    #[deprecated(note = "use `handshake`")]
-    pub async fn greeting<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, Broken> {
-        self.handshake().await
-    }
-
     /// Waits for more bytes. When the future is dropped, no bytes are lost.
     ///
     /// # Errors

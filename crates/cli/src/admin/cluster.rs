@@ -100,15 +100,6 @@ enum Action {
         /// New RPC address. The node must be reachable there
         #[arg(id = "node_rpc", long = "rpc", value_name = "HOST:PORT", value_parser = host_port)]
         rpc: String,
-        /// Node addresses, HTTP or RPC, tried in order
-        // Stands for the global flag, which has --http as an alias. clap merges the two by their id.
-        #[arg(
-            long,
-            env = "TENURE_ENDPOINTS",
-            value_name = "HOST:PORT,..",
-            value_parser = list(http::address)
-        )]
-        endpoints: Vec<List<String>>,
     },
     /// Replace a node that has lost its disk and restarts at the same addresses
     ///
@@ -165,7 +156,7 @@ impl Action {
     fn request(&self) -> (Method, String, Option<String>) {
         let members = MEMBERS;
         match self {
-            Self::Address { id, http, rpc, .. } => {
+            Self::Address { id, http, rpc } => {
                 let body = serde_json::json!({ "http": http, "rpc": rpc });
                 (Method::POST, format!("{members}/{id}/address"), Some(body.to_string()))
             }

@@ -28,7 +28,6 @@ pub(crate) struct Nodes {
     /// Node addresses, HTTP or RPC, tried in order [default: 127.0.0.1:7601 to 7603]
     #[arg(
         long,
-        alias = "http",
         global = true,
         env = "TENURE_ENDPOINTS",
         value_name = "HOST:PORT,..",

@@ -11,7 +11,7 @@ pub(crate) fn quoted(word: &str) -> String {
 }
 
 /// The flags by which a client reaches its cluster. None of them holds a secret.
-const REACH: [&str; 5] = ["--endpoints", "--http", "--ca", "--credential-file", "--config"];
+const REACH: [&str; 4] = ["--endpoints", "--ca", "--credential-file", "--config"];
 
 /// The command `tenure WORDS`, for the cluster that this process was told to ask. Variables need not
 /// be repeated, because the user's shell has them.
@@ -22,16 +22,12 @@ pub(crate) fn command(words: &str) -> String {
 
 fn reach(given: impl Iterator<Item = String>) -> String {
     let (mut given, mut flags) = (given.take_while(|word| word != "--"), String::new());
-    // There, --http is the address of a member.
-    let mut is_address = false;
     while let Some(word) = given.next() {
-        is_address |= word == "address";
         let (flag, value) = word.split_once('=').map_or((&*word, None), |(a, b)| (a, Some(b)));
-        if !REACH.contains(&flag) || is_address && flag == "--http" {
+        if !REACH.contains(&flag) {
             continue;
         }
         let value = value.map(str::to_owned).or_else(|| given.next()).unwrap_or_default();
-        let flag = if flag == "--http" { "--endpoints" } else { flag };
         flags += &format!(" {flag} {}", quoted(&value));
     }
     flags
@@ -45,7 +41,6 @@ mod tests {
     fn only_the_flags_that_reach_the_cluster_are_repeated() {
         let reach = |line: &str| reach(line.split('|').map(str::to_owned));
         assert_eq!(reach("run|--ca=my ca|--key|k|--|curl|--config|x"), " --ca 'my ca'");
-        assert_eq!(reach("quota|list|--http|a:1"), " --endpoints a:1");
         assert_eq!(reach("cluster|address|3|--http|a:1|--endpoints|b:1"), " --endpoints b:1");
     }
 

@@ -11,7 +11,6 @@ mod blocked;
 mod calls;
 mod consume;
 mod cut_link;
-mod earlier_names;
 mod early;
 mod endings;
 mod guards;

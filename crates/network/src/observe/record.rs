@@ -18,7 +18,7 @@ const PAGE_ENTRIES: u64 = 20_000;
 const PAGE_BYTES: usize = 32 * 1024 * 1024;
 const PAGE_COMMANDS: usize = 100;
 
-/// [`tenure_api::history::RecordHistory`], with outcomes.
+/// The body of `GET /v1/scopes/{scope}/keys/{key}/history`: one page, newest first.
 #[derive(Debug, Serialize)]
 pub(crate) struct Page {
     commands: Vec<Event>,

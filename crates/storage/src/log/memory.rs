@@ -119,11 +119,6 @@ impl Memory {
         found.map(|pending| pending.sequence)
     }
 
-    pub(super) fn has_committed_pending(&self) -> bool {
-        let committed = self.committed.map(|committed| committed.index);
-        self.pending.front().is_some_and(|pending| Some(pending.first) <= committed)
-    }
-
     /// Splits a read of the entries with `first <= index < end`. Returns the indexes to read from
     /// disk, and the entries after them, which are in memory.
     pub(super) fn plan(&self, first: u64, end: u64, limit: usize) -> (Range<u64>, Vec<LogEntry>) {

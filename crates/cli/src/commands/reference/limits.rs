@@ -102,9 +102,6 @@ fn clients() -> String {
 #[test]
 fn the_page_of_limits_has_those_of_the_code() {
     for line in include_str!("../../../../state-machine/src/limits.rs").lines() {
-        if line.starts_with("#[deprecated") {
-            break;
-        }
         if let Some((name, _)) = line.strip_prefix("pub const ").and_then(|it| it.split_once(':')) {
             assert!(include_str!("limits.rs").contains(name), "{name} is not on the page");
         }

@@ -65,7 +65,7 @@ pub(super) async fn status(
         measured.max_result_size =
             Some(app.router.result_limits.by_scope()).filter(|sizes| !sizes.is_empty());
         let report = ClusterReport::new(status, &app.state.placement(), app.config.insecure);
-        Ok(Response::measured(&report, &measured))
+        Ok(Response::cluster(&report, &measured))
     };
     let mut response = answer(answered.await);
     // A worker may not see the cluster, but has to find the port for native clients.
