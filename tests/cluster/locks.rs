@@ -5,11 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use tenure_api::frame::{Ask, List, Records, Reply};
-use tenure_api::handshake::{Hello, Role};
-use tenure_state_machine::{ClusterVersion, Versions};
+use tenure_state_machine::ClusterVersion;
 use tenure_tests::{Cluster, Http, Options, steady, within};
-use tenure_transport::{Connection, DialTimeouts, Tcp};
 use tokio::task::JoinHandle;
 
 const SOON: Duration = Duration::from_secs(10);
@@ -250,40 +247,6 @@ async fn an_observer_sees_each_change_of_the_holder() {
     let observer = rig.wait("holder", json!({"token": held["token"]}), 1).await;
     rig.expire_leases();
     assert!(soon(observer).await["token"].is_null());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_protocol_9_pages_past_slots() {
-    let rig = Rig::start().await;
-    for attempt in 0..12 {
-        granted(
-            rig.call("acquire_slot", json!({"attempt": attempt.to_string(), "limit": 12})).await,
-        );
-    }
-    granted(rig.call("acquire", json!({"key": "k "})).await);
-    let listed = rig.cluster.http(rig.leader).get("/v1/scopes/test/keys").await.unwrap().json();
-    assert_eq!(listed["records"].as_array().unwrap().len(), 13);
-
-    let hello = Hello { protocols: Versions { min: 3, max: 9 }, ..Hello::new(None, Role::Client) };
-    let address = rig.cluster.direct_address(rig.leader).rpc;
-    let older = Connection::dial(&Tcp, &address, hello, DialTimeouts::default()).await.unwrap();
-    let ask = async |ask| older.call(ask, SOON, false).await.unwrap().reply.unwrap();
-    let (scope, prefix) = ("test".to_owned(), String::new());
-    let mut list = List { scope, prefix, state: None, page_size: 2, after: None };
-    let mut all = Records { state: None, older_than_ms: 0, page_size: 2, after: None };
-    for key in ["k", "k "] {
-        let Reply::List { records, next, .. } = ask(Ask::List(list.clone())).await else {
-            panic!()
-        };
-        assert_eq!(Vec::from_iter(records.iter().map(|it| &*it.key)), [key]);
-        list.after = next;
-        let Reply::Records { records, next, .. } = ask(Ask::Records(all.clone())).await else {
-            panic!()
-        };
-        assert_eq!(Vec::from_iter(records.iter().map(|it| it.0.key())), [key]);
-        all.after = next;
-    }
-    assert_eq!((list.after, all.after), (None, None));
 }
 
 #[tokio::test(flavor = "multi_thread")]

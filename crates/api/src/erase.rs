@@ -47,8 +47,8 @@ pub enum EraseWhat {
 /// Where an erase goes on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EraseFrom {
-    /// When the erase began: see [`EraseFrom::began_ms`]. Before cluster version 6, the last token
-    /// that was issued by then.
+    /// When the erase began: see [`EraseFrom::began_ms`]. It can also be the last token that was
+    /// issued by then.
     pub through: u64,
     /// Only keys after this one are left.
     pub after: String,

@@ -1,9 +1,5 @@
-//! Additions to frames. The types in [`crate::frame`] are released and exhaustive, so they cannot
-//! gain variants or fields.
-//!
-//! From protocol 10 on, an [`Extension`] can follow a request, and a list of [`Detail`]s can follow
-//! a response, in the same frame. An older node cannot decode such a frame, so it never mistakes an
-//! extended request for a plain one.
+//! Additions to frames. An [`Extension`] can follow a request, and a list of [`Detail`]s can follow
+//! a response, in the same frame. THE WIRE FORMAT.
 
 use serde::{Deserialize, Serialize};
 use tenure_state_machine::limits::{self, SLOTS};
@@ -14,9 +10,6 @@ use crate::frame::Ask;
 use crate::json::refuse;
 use crate::not_kept::Oversized;
 use crate::refusal::Refusal;
-
-/// The first protocol version with extensions and details.
-pub const PROTOCOL: u16 = 10;
 
 /// Changes the meaning of the request that it follows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,8 +7,7 @@
 //! [`ServerFrame`]s. They can come in any order, and `id` connects an answer with its request.
 //!
 //! THE WIRE FORMAT: a new variant or field is a new version in
-//! [`PROTOCOLS`]. A request that is newer than the protocol of a
-//! connection is not sent on it: [`Ask::protocol`].
+//! [`PROTOCOLS`](crate::handshake::PROTOCOLS).
 
 use serde::{Deserialize, Serialize};
 use tenure_state_machine::access::{Grants, Principal};
@@ -20,8 +19,6 @@ use crate::body;
 use crate::cluster::ClusterStatus;
 use crate::credentials::ListedCredential;
 use crate::erase::{EraseRequest, Erased};
-use crate::extension;
-use crate::handshake::{PROTOCOLS, protocol_of};
 use crate::quotas::ListedQuota;
 use crate::refusal::{NodeAddress, Refusal};
 use crate::trace::TraceParent;
@@ -47,14 +44,13 @@ pub enum ClientFrame {
         id: u64,
     },
     /// A request that a node forwards for a client of a secured cluster. Only nodes may send it.
-    /// Protocol 4.
     Forwarded {
         /// The request. It comes first, so that it is known by its [`Beginning`].
         request: Request,
         /// The client's credential.
         client: Option<Principal>,
     },
-    /// The request in the next frame is part of a trace. Protocol 5.
+    /// The request in the next frame is part of a trace.
     Trace {
         /// The request's id.
         id: u64,
@@ -150,13 +146,12 @@ pub enum Ask {
     /// Lists all credentials, without their secrets. Needs cluster version 3.
     Credentials,
     /// Asks the leader what the caller may do, for an answer that the asked node gives by itself.
-    /// Protocol 4.
     Grants,
-    /// Lists records of all scopes. The list may be out of date. Since protocol 4.
+    /// Lists records of all scopes. The list may be out of date.
     Records(Records),
-    /// Deletes records for an operator, as many as fit into the time. Since protocol 4.
+    /// Deletes records for an operator, as many as fit into the time.
     Erase(EraseRequest),
-    /// Lists all quotas. Since protocol 4.
+    /// Lists all quotas.
     Quotas,
 }
 
@@ -195,7 +190,7 @@ pub enum Change {
     },
     /// Raises the cluster's version to the newest one that the builds of all members know.
     Finalize,
-    /// Says where the leader should be. Each named region must have a voter. Protocol 4.
+    /// Says where the leader should be. Each named region must have a voter.
     Prefer(Preference),
 }
 
@@ -218,36 +213,6 @@ impl Ask {
             Self::Command { command, .. } => command.name(),
             Self::Get { name, .. } | Self::Wait { name, .. } => Some(name),
             _ => None,
-        }
-    }
-
-    /// Makes a listing continue after all slots of the record that it continues after. For clients
-    /// that are shown no slots: see [`Reply::in_protocol`].
-    pub fn skip_slots(&mut self) {
-        /// Slots sort by the text of their numbers.
-        const LAST: u8 = 99;
-        if let Self::Records(Records { after: Some(after), .. }) = self {
-            *after = after.slot(LAST);
-        } else if let Self::List(List { scope, after: Some(after), .. }) = self
-            && let Ok(name) = Name::new(scope, after)
-        {
-            name.slot(LAST).key().clone_into(after);
-        }
-    }
-
-    /// The oldest protocol version that has this request.
-    #[must_use]
-    pub fn protocol(&self) -> u16 {
-        let of = |command: &Command| protocol_of(command.needs());
-        match self {
-            _ if self.name().is_some_and(|name| name.slot_number() > 0) => extension::PROTOCOL,
-            Self::Command { command, .. } => of(command),
-            Self::Batch(commands) => commands.iter().map(of).max().unwrap_or(PROTOCOLS.min),
-            Self::Change(Change::Prefer(_)) => 4,
-            Self::Get { .. } | Self::Wait { .. } | Self::List(_) | Self::Change(_) => 3,
-            Self::Records(_) | Self::Credentials | Self::Grants | Self::Erase(_) | Self::Quotas => {
-                4
-            }
         }
     }
 
@@ -375,7 +340,7 @@ pub struct ServerFrame {
 }
 
 /// A frame from the leader to a [forwarding node](crate::handshake::Forwarder), before the answer to a
-/// request: that node's acknowledgement would commit the request's entry. Protocol 7.
+/// request: that node's acknowledgement would commit the request's entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     /// Stands where a [`ServerFrame`] has its id.
@@ -475,7 +440,7 @@ pub enum Reply {
         /// At which log index and cluster time they were read.
         at: At,
     },
-    /// Any of the answers above, from a node that does not lead and knew it by itself. Protocol 4. It
+    /// Any of the answers above, from a node that does not lead and knew it by itself. It
     /// is only in frames: see [`ServerFrame::opened`].
     Local(Known),
 }
@@ -499,7 +464,7 @@ pub enum Known {
         /// At which log index and cluster time it was read.
         at: At,
     },
-    /// For [`Ask::Batch`]: each result, and whether the node knew it by itself. Protocol 6.
+    /// For [`Ask::Batch`]: each result, and whether the node knew it by itself.
     Batch(Vec<(Result<Decided, Refusal>, bool)>),
 }
 
@@ -524,34 +489,16 @@ impl From<Known> for Reply {
 }
 
 impl Reply {
-    /// The answer as a frame of this protocol version has it.
+    /// For a frame: marks the answers in a batch that this node knew by itself.
     #[must_use]
-    pub fn in_protocol(self, protocol: u16) -> Self {
+    pub fn with_local_marks(self) -> Self {
         let is_local = |result: &Result<Decided, Refusal>| {
             result.as_ref().is_ok_and(|decided| decided.at.via == Some(Via::Local))
         };
         match self {
-            Self::Answer(Decided { answer, at }) if protocol < 6 => {
-                Self::Answer(Decided { answer: answer.without_policy(), at })
-            }
-            Self::Batch(results) if protocol < 4 => {
-                let known =
-                    |result: Result<_, Refusal>| result.map_err(|it| it.in_protocol(protocol));
-                Self::Batch(results.into_iter().map(known).collect())
-            }
-            Self::Batch(results) if protocol >= 6 && results.iter().any(is_local) => {
+            Self::Batch(results) if results.iter().any(is_local) => {
                 let marks: Vec<bool> = results.iter().map(is_local).collect();
                 Self::Local(Known::Batch(results.into_iter().zip(marks).collect()))
-            }
-            // An older client refuses the names of slots.
-            Self::Records { mut records, next, at } if protocol < extension::PROTOCOL => {
-                records.retain(|(name, _)| name.slot_number() == 0);
-                Self::Records { records, next: next.map(|name| name.slot(0)), at }
-            }
-            Self::List { mut records, next, at } if protocol < extension::PROTOCOL => {
-                let plain = |key: &str| key.split(char::is_control).next().map(str::to_owned);
-                records.retain(|listed| !listed.key.contains(char::is_control));
-                Self::List { records, next: next.as_deref().and_then(plain), at }
             }
             reply => reply,
         }
@@ -642,7 +589,6 @@ pub enum Waited {
 #[cfg(test)]
 mod tests {
     use tenure_state_machine::Purge;
-    use tenure_state_machine::access::{AccessChange, CredentialId};
     use tenure_state_machine::limits::BATCH_COMMANDS;
 
     use super::*;
@@ -650,13 +596,6 @@ mod tests {
     fn encoded(ask: Ask) -> Vec<u8> {
         let request = Request { id: 7, budget_ms: 1000, forwarded: true, ask };
         codec::encode(&ClientFrame::Request(request)).unwrap()
-    }
-
-    #[test]
-    fn a_change_of_a_credential_is_not_sent_to_a_node_that_cannot_read_it() {
-        let revoke = AccessChange::Revoke(CredentialId::new("w1").unwrap());
-        let ask = Ask::Command { command: Command::Access(revoke), wait_ms: 0 };
-        assert_eq!(ask.protocol(), 4);
     }
 
     #[test]

@@ -16,19 +16,9 @@ use tenure_state_machine::{ClusterVersion, Founding, Reached, Versions};
 pub const MAGIC: [u8; 8] = *b"tenure\r\n";
 /// The versions of all other frames that this build supports, with clients and with peers.
 ///
-/// A new variant or field in a frame is a new version. Versions 1 and 2 had an older handshake.
-/// Version 4 has credentials and listings over all scopes. What is new in it is sent only to nodes
-/// that speak it ([`Ask::protocol`](crate::frame::Ask::protocol)).
-/// Version 5 has traces, reports for the history, and the commands of cluster version 4.
-/// Version 6 has the commands of cluster version 5. It tells that a grant of several records is manual,
-/// and which answers in a batch are local replays.
-/// Version 7 has [offers](crate::frame::Offer), for nodes that forward from another region.
-/// Version 8 has health reports and resumable snapshots between nodes, and nothing new for clients.
-/// Version 9 relays HTTP requests between nodes.
-/// Version 10 has [extensions](crate::extension), and the names of slots.
-/// Version 11 tells other nodes why a leader has resigned, and has nothing new for clients.
-/// Version 12 probes the links between nodes with full segments, and has nothing new for clients.
-pub const PROTOCOLS: Versions = Versions { min: 3, max: 12 };
+/// A new variant or field in a frame is a new version. A build also speaks the version of the last
+/// release, for a rolling upgrade.
+pub const PROTOCOLS: Versions = Versions { min: 12, max: 12 };
 /// Largest handshake, in bytes.
 pub const HANDSHAKE_BYTES: usize = 4096;
 /// The reason with which a secured node refuses a handshake in plain text. Clients compare it, because
@@ -36,20 +26,6 @@ pub const HANDSHAKE_BYTES: usize = 4096;
 pub const SPEAKS_TLS: &str = "this node speaks only TLS: give the CA of its cluster";
 /// How the reason begins with which a node refuses a hello for another cluster.
 pub const OTHER_CLUSTER: &str = "this node belongs to cluster";
-
-/// The protocol version that came with a cluster version, and so has its commands.
-#[must_use]
-pub fn protocol_of(version: ClusterVersion) -> u16 {
-    match version.0 {
-        ..=2 => 3,
-        3 => 4,
-        4 => 5,
-        5 | 6 => 6,
-        7 => 9,
-        8 | 9 => 10,
-        _ => PROTOCOLS.max,
-    }
-}
 
 /// A build of this software.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,16 +56,6 @@ impl Build {
     pub fn versions(&self) -> Versions {
         Versions { min: self.min, max: self.max }
     }
-
-    /// The protocols of this build. If it pretends to know only older cluster versions, these are the
-    /// protocols of that time. Another node's protocols stand in its handshake.
-    #[must_use]
-    pub fn own_protocols(&self) -> Versions {
-        if self.max >= Versions::CLUSTER.max {
-            return PROTOCOLS;
-        }
-        Versions { max: protocol_of(ClusterVersion(self.max)), ..PROTOCOLS }
-    }
 }
 
 /// The first frame of a connection, from the dialler.
@@ -109,13 +75,13 @@ pub struct Hello {
     /// The RPC address at which others reach the dialler, if it is a node. It may have moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rpc: Option<String>,
-    /// Random text that the dialler has drawn at its start, if it is a node. None from earlier builds.
+    /// Random text that the dialler has drawn at its start, if it is a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<String>,
-    /// The last entry in the dialler's log, if it is a node. None from earlier builds.
+    /// The last entry in the dialler's log, if it is a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<Reached>,
-    /// Who the dialler is, if it is a node that forwards requests and has a region. Protocol 7.
+    /// Who the dialler is, if it is a node that forwards requests and has a region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forwarder: Option<Forwarder>,
 }
@@ -130,14 +96,11 @@ pub struct Forwarder {
 }
 
 impl Forwarder {
-    /// The oldest protocol version that has offers.
-    pub const PROTOCOL: u16 = 7;
-
-    /// Whether a connection of this protocol to a node of this region has offers. Within a region the
-    /// leader's answer is as fast.
+    /// Whether a connection to a node of this region has offers. Within a region the leader's answer
+    /// is as fast.
     #[must_use]
-    pub fn gets_offers(&self, protocol: u16, leader: Option<&Region>) -> bool {
-        protocol >= Self::PROTOCOL && leader.is_some_and(|region| *region != self.region)
+    pub fn gets_offers(&self, leader: Option<&Region>) -> bool {
+        leader.is_some_and(|region| *region != self.region)
     }
 }
 
@@ -211,23 +174,23 @@ pub enum Welcome {
         founding: Option<Founding>,
         /// The furthest log position that the node has seen of the dialler, if that is a node.
         seen: Option<Reached>,
-        /// For a peer: the last entry that the node knows to be committed. Earlier builds do not say it.
+        /// For a peer: the last entry that the node knows to be committed.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         committed: Option<Reached>,
         /// The node's HTTP address, host:port, for clients that speak HTTP. None from a node that
-        /// has none, and from earlier builds.
+        /// has none.
         http: Option<String>,
         /// The node's region, if it has one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         region: Option<Region>,
-        /// The name of the node's timing profile. None from earlier builds.
+        /// The name of the node's timing profile.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         profile: Option<String>,
         /// Random text that the node draws at each start. It tells apart two processes with the same
-        /// node id. None from earlier builds.
+        /// node id.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         process: Option<String>,
-        /// The last entry in the node's log. None from earlier builds.
+        /// The last entry in the node's log.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         last: Option<Reached>,
     },
@@ -243,13 +206,12 @@ pub enum Welcome {
         /// What to do, for people.
         reason: String,
     },
-    /// The dialler was removed from the cluster. Only a node that speaks protocol 4 gets this.
+    /// The dialler was removed from the cluster.
     Removed {
         /// What happened, for people.
         reason: String,
     },
-    /// Another process runs as the dialler, which must stop. Only a dialler that has said its
-    /// [`Hello::process`] gets this.
+    /// Another process runs as the dialler, which must stop.
     RunsTwice {
         /// What to do, for people.
         reason: String,
@@ -259,19 +221,6 @@ pub enum Welcome {
         /// The reason, for people.
         reason: String,
     },
-}
-
-/// Why bytes could not be read as a handshake.
-#[derive(Debug, thiserror::Error)]
-pub enum Unreadable {
-    /// The frame is a handshake of protocol 1 or 2, which had another form.
-    #[error(
-        "a handshake of protocol {0}, and this build speaks {PROTOCOLS}: update the older build"
-    )]
-    Older(u16),
-    /// The frame is something else.
-    #[error("not a handshake")]
-    Malformed(#[source] serde_json::Error),
 }
 
 /// Appends a handshake as a frame.
@@ -285,14 +234,9 @@ pub fn push<T: Serialize>(bytes: &mut Vec<u8>, handshake: &T) {
 /// Reads the bytes of a frame as a handshake.
 ///
 /// # Errors
-/// [`Unreadable`].
-pub fn read<T: DeserializeOwned>(frame: &[u8]) -> Result<T, Unreadable> {
-    match frame.first_chunk() {
-        Some(older) if u16::from_le_bytes(*older) < PROTOCOLS.min => {
-            Err(Unreadable::Older(u16::from_le_bytes(*older)))
-        }
-        _ => serde_json::from_slice(frame).map_err(Unreadable::Malformed),
-    }
+/// If the frame is something else.
+pub fn read<T: DeserializeOwned>(frame: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_slice(frame)
 }
 
 #[cfg(test)]
@@ -300,16 +244,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_of_later_builds_are_ignored_and_an_older_handshake_is_reported() {
+    fn members_of_later_builds_are_ignored() {
         let later = r#"{"protocols":{"min":3,"max":99},"build":{"build":"2.0","min":4,"max":99,
             "color":1},"cluster_id":null,"role":"client","credential":"x"}"#;
         let hello: Hello = read(later.as_bytes()).unwrap();
-        let earlier = r#"{"accepted":{"protocol":3,"build":{"build":"0.1","min":1,"max":2},
-            "cluster_id":"c","version":1,"node_id":1,"founding":null,"seen":null}}"#;
-        let welcome: Welcome = read(earlier.as_bytes()).unwrap();
-        assert!(matches!(welcome, Welcome::Accepted { http: None, .. }), "{welcome:?}");
         assert_eq!(hello.protocols.newest_common(PROTOCOLS), Some(PROTOCOLS.max));
-        let older = read::<Hello>(&[2, 0, 0, 0, 0, 0, 0]).unwrap_err().to_string();
-        assert!(older.contains("protocol 2") && older.contains("speaks 3"), "{older}");
     }
 }

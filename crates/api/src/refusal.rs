@@ -152,7 +152,7 @@ fn needed_role(verb: &str) -> &'static str {
 }
 
 impl Refusal {
-    /// A new cluster has fewer voters than it waits for. All released clients retry this refusal.
+    /// A new cluster has fewer voters than it waits for. All clients retry this refusal.
     #[must_use]
     pub fn awaiting_voters(wanted: usize, voters: usize, learners: usize) -> Self {
         let reason = format!(
@@ -160,20 +160,6 @@ impl Refusal {
              {learners})"
         );
         Self::Overloaded { reason, retry_after_ms: 1000 }
-    }
-
-    /// The refusal as a client of this protocol version knows it.
-    #[must_use]
-    pub fn in_protocol(self, protocol: u16) -> Self {
-        let retry_after_ms = if let Self::Restoring { retry_after_ms } = self {
-            Some(retry_after_ms)
-        } else {
-            matches!(self, Self::QuotaExceeded { .. }).then_some(QUOTA_RETRY_AFTER_MS)
-        };
-        match retry_after_ms.filter(|_| protocol < 4) {
-            Some(retry_after_ms) => Self::Overloaded { reason: self.to_string(), retry_after_ms },
-            None => self,
-        }
     }
 }
 

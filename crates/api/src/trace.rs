@@ -19,8 +19,6 @@ pub struct TraceParent {
 impl TraceParent {
     /// The name of the HTTP header.
     pub const HEADER: &str = "traceparent";
-    /// The oldest protocol version that has traces in frames.
-    pub const PROTOCOL: u16 = 5;
 
     /// Reads the value of the header. None if it is malformed: the standard says to ignore it then.
     #[must_use]

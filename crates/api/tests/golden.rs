@@ -211,16 +211,6 @@ fn refusals() -> Vec<Refusal> {
     ]
 }
 
-#[test]
-fn an_older_client_is_told_of_a_hold_in_words_that_it_knows() {
-    let held = Refusal::Restoring { retry_after_ms: 7 };
-    assert_eq!(held.clone().in_protocol(4), held);
-    let batch = Reply::Batch(vec![Err(held.clone())]).in_protocol(3);
-    let older = held.in_protocol(3);
-    assert_eq!(batch, Reply::Batch(vec![Err(older.clone())]));
-    assert!(matches!(older, Refusal::Overloaded { retry_after_ms: 7, .. }), "{older:?}");
-}
-
 fn views() -> Vec<View> {
     let view = |holder: &str, print: Option<&str>, state| View {
         token: token(7),
@@ -528,7 +518,7 @@ fn requests() -> Vec<Ask> {
     all
 }
 
-fn requests_of_protocol_5() -> [Ask; 6] {
+fn multi_record_and_policy_requests() -> [Ask; 6] {
     use tenure_api::body;
     let all = |command, more| {
         let text =
@@ -546,7 +536,7 @@ fn requests_of_protocol_5() -> [Ask; 6] {
     commands.map(|command| Ask::Command { command, wait_ms: 0 })
 }
 
-fn requests_of_protocol_6() -> [Ask; 4] {
+fn abandon_and_prefix_requests() -> [Ask; 4] {
     use tenure_api::body;
     let abandon = Command::Abandon(body::release(br#"{"scope":"s","key":"k","token":7}"#).unwrap());
     let all = br#"{"names":[{"scope":"s","key":"a"}],"token":7}"#;
@@ -559,17 +549,6 @@ fn requests_of_protocol_6() -> [Ask; 4] {
     ]
 }
 
-#[test]
-fn nothing_is_sent_on_a_connection_whose_protocol_lacks_it() {
-    assert!(requests().iter().all(|ask| ask.protocol() <= 4));
-    assert_eq!(requests_of_protocol_5().map(|ask| ask.protocol()), [5; 6]);
-    assert_eq!(requests_of_protocol_6().map(|ask| ask.protocol()), [6; 4]);
-    let manual = Reply::Answer(Decided { answer: answers().pop().unwrap(), at: AT });
-    assert_eq!(manual.clone().in_protocol(6), manual);
-    let older = manual.in_protocol(5);
-    assert!(matches!(older, Reply::Answer(Decided { answer: Answer::AcquiredAll { .. }, .. })));
-}
-
 /// A changed or new line means a new protocol version. Raise `PROTOCOLS.max` in src/handshake.rs,
 /// and keep support for the version before.
 #[test]
@@ -579,8 +558,10 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         writeln!(text, "{kind}\n    {hex}").unwrap();
     };
-    for ask in
-        requests().into_iter().chain(requests_of_protocol_5()).chain(requests_of_protocol_6())
+    for ask in requests()
+        .into_iter()
+        .chain(multi_record_and_policy_requests())
+        .chain(abandon_and_prefix_requests())
     {
         let word = format!("{ask:?}");
         let request = Request { id: 3, budget_ms: 1000, forwarded: true, ask };
@@ -612,7 +593,7 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
     ];
     replies.extend(known.map(|reply| Ok(reply.known_locally())));
     let local = Decided { answer: Answer::TooLate, at: At { via: Some(Via::Local), ..READ } };
-    replies.push(Ok(Reply::Batch(vec![Ok(local), Err(Refusal::NoLeader)]).in_protocol(6)));
+    replies.push(Ok(Reply::Batch(vec![Ok(local), Err(Refusal::NoLeader)]).with_local_marks()));
     for reply in replies {
         let word = format!("{reply:?}");
         let frame = ServerFrame { id: 3, leader: Some(leader()), reply };

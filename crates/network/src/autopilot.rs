@@ -174,8 +174,8 @@ impl Autopilot {
             let observed = Observed {
                 is_voter: member.role != MemberRole::Learner,
                 report,
-                is_older_build: self.board.is_older_build(id),
-                is_full: report.map_or_else(|| self.measured.is_full(id), |it| it.is_full()),
+                reserved: false,
+                is_full: report.is_some_and(|it| it.is_full()),
                 silence: polled.map_or(silence, |age| age.min(silence)),
                 lag,
                 lag_bytes: if lag < self.board.round { 0 } else { self.log.bytes_after(matched) },

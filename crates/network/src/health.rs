@@ -58,7 +58,7 @@ impl Report {
     }
 }
 
-/// What a member adds to its [`Report`] from protocol 10 on.
+/// What a member adds to its [`Report`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Details {
     /// The other members that respond to the reporting member.
@@ -73,9 +73,8 @@ pub(crate) struct Observed {
     pub(crate) is_voter: bool,
     /// None if there is no recent one.
     pub(crate) report: Option<Report>,
-    /// Whether the member's build sends no reports.
-    pub(crate) is_older_build: bool,
-    /// An older build says this much, if it has a region.
+    /// Always false. It holds its place in the wire format.
+    pub(crate) reserved: bool,
     pub(crate) is_full: bool,
     /// The time since it has answered Raft.
     pub(crate) silence: Duration,

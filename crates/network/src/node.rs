@@ -200,7 +200,7 @@ impl Node {
         LostAdmin(Arc::clone(&self.shared.router))
     }
 
-    /// The leader's verdict on the members. None without a leader, and under one of an older build.
+    /// The leader's verdict on the members. None without a leader.
     #[must_use]
     pub fn health(&self) -> Option<Health> {
         self.shared.board.health()

@@ -275,9 +275,9 @@ pub(crate) type AnswerReceiver = oneshot::Receiver<Result<Detailed, ConnectionEr
 pub struct Envelope {
     /// On whose behalf it is sent.
     pub sender: Sender,
-    /// The request's trace. A node of an older build gets the request without it.
+    /// The request's trace.
     pub trace: Option<TraceParent>,
-    /// The request's extension. An extended request is not sent to a node of an older build.
+    /// The request's extension.
     pub extension: Option<Extension>,
     /// Gets the [`Offer`] for the request, if the node makes one.
     pub offered: Option<oneshot::Sender<Position>>,

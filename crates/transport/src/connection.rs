@@ -11,7 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tenure_api::TraceParent;
-use tenure_api::extension::{self, Detail};
+use tenure_api::extension::Detail;
 use tenure_api::frame::{Ask, Position, REQUEST_BYTES, ServerFrame};
 use tenure_api::handshake::{Build, Hello, Secret};
 use tenure_state_machine::placement::Region;
@@ -144,12 +144,6 @@ impl Connection {
         self.credential.as_ref()
     }
 
-    /// The protocol version of the connection.
-    #[must_use]
-    pub fn protocol(&self) -> u16 {
-        self.node.protocol
-    }
-
     /// The region of the node, if it has one.
     #[must_use]
     pub fn region(&self) -> Option<&Region> {
@@ -241,7 +235,7 @@ impl Connection {
         places: u32,
         make: impl FnOnce() -> Option<Ask>,
         budget: impl Into<Budget>,
-        mut envelope: Envelope,
+        envelope: Envelope,
         watch: Option<&dyn Watch>,
     ) -> Result<Option<(ServerFrame, Vec<Detail>)>, ConnectionError> {
         let Budget { silence, whole } = budget.into();
@@ -252,13 +246,6 @@ impl Connection {
         let node_budget = left.saturating_sub(TRAVEL_MAX.min(left / 10));
         let budget_ms = u64::try_from(node_budget.as_millis()).unwrap_or(u64::MAX);
         let Some(ask) = make() else { return Ok(None) };
-        let spoken = self.node.protocol;
-        let needed =
-            envelope.extension.as_ref().map_or(0, |_| extension::PROTOCOL).max(ask.protocol());
-        if needed > spoken {
-            return Err(ConnectionError::NotSent(NotSent::TooNew { spoken, needed }));
-        }
-        envelope.trace = envelope.trace.filter(|_| spoken >= TraceParent::PROTOCOL);
         let (id, answer) = self.calls.send(ask, budget_ms, envelope)?;
         let is_large = is_large(places.num_permits());
         let _forget = Forget { calls: &self.calls, id, places: Some(places) };
@@ -385,13 +372,13 @@ impl Connection {
         self.node.incarnation
     }
 
-    /// Random text that the node has drawn at its start. Earlier builds do not say it.
+    /// Random text that the node has drawn at its start.
     #[must_use]
     pub fn process(&self) -> Option<&str> {
         self.node.process.as_deref()
     }
 
-    /// The last entry in the node's log when it was dialled. None from earlier builds.
+    /// The last entry in the node's log when it was dialled.
     #[must_use]
     pub fn last_entry(&self) -> Option<tenure_state_machine::Reached> {
         self.node.last

@@ -141,11 +141,9 @@ pub(crate) struct Node {
     pub(crate) cluster_id: String,
     pub(crate) node_id: u64,
     pub(crate) version: ClusterVersion,
-    /// The protocol version for all further frames.
-    pub(crate) protocol: u16,
     /// The incarnation of its cluster.
     pub(crate) incarnation: Option<Incarnation>,
-    /// The node's HTTP address. Earlier builds do not say it.
+    /// The node's HTTP address. None if it has none.
     pub(crate) http: Option<String>,
     pub(crate) region: Option<Region>,
     pub(crate) process: Option<String>,
@@ -176,7 +174,6 @@ pub(crate) fn welcomed(
             cluster_id,
             node_id,
             version,
-            protocol,
             founding,
             http,
             region,
@@ -194,7 +191,6 @@ pub(crate) fn welcomed(
                     cluster_id,
                     node_id,
                     version,
-                    protocol,
                     incarnation,
                     http,
                     region,

@@ -29,16 +29,6 @@ pub enum NotSent {
     /// The request is too large for a frame.
     #[error("the request is larger than a frame may be")]
     TooLarge,
-    /// The node's build is older than the request.
-    #[error(
-        "the node speaks protocol {spoken}, and the request needs {needed}: update the node first"
-    )]
-    TooNew {
-        /// The protocol version of the connection.
-        spoken: u16,
-        /// The first protocol version that has the request.
-        needed: u16,
-    },
 }
 
 impl ConnectionError {

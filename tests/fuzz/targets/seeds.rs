@@ -201,7 +201,6 @@ fn peer_frames() {
         PeerMessage::Append(append().into()),
         PeerMessage::Stream(append().into()),
         PeerMessage::Vote(VoteRequest::new(vote, Some(log_id(4))).into()),
-        PeerMessage::SnapshotBegin,
         PeerMessage::SnapshotChunk(chunk),
         PeerMessage::HaveYouSeen { node_id: 3 },
     ] {

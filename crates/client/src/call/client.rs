@@ -484,7 +484,7 @@ impl Client {
     /// cursor is `None`, even after an empty page.
     ///
     /// # Errors
-    /// [`CallError`], never `Unknown`. Nodes of an older build refuse this.
+    /// [`CallError`], never `Unknown`.
     ///
     /// # Dropping the future
     /// The request is cancelled on the node.
@@ -526,8 +526,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`CallError`], which tells whether the command may have committed. Nodes of an older build
-    /// refuse this.
+    /// [`CallError`], which tells whether the command may have committed.
     ///
     /// # Dropping the future
     ///

@@ -123,7 +123,7 @@ impl Connector {
         self.check(greeted.await?, began)
     }
 
-    /// For an older node, or a gateway that drops upgrades: dials the RPC addresses that the node
+    /// For a gateway that drops upgrades: dials the RPC addresses that the node
     /// names. If they are unreachable, the `error` of the upgrade is what a user must mend.
     async fn dial_members(&self, address: &str, mut error: DialError) -> Dialled {
         let asked = async {
@@ -206,7 +206,6 @@ pub(super) fn is_unanswered(error: &DialError) -> bool {
 fn not_upgraded(address: String, response: &Response) -> DialError {
     let (status, page) = (response.status, summary(&response.body));
     let reason = match response.detail() {
-        Some(_) if status == 404 => "the node's build is older, and needs its RPC port".to_owned(),
         Some(detail) => summary(detail.as_bytes()),
         None if ONLY_TLS.iter().any(|words| page.contains(words)) => {
             return DialError::OnlyTls { address };

@@ -379,7 +379,7 @@ impl Client {
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
     /// [`Refusal::VersionNotFinalized`](tenure_api::Refusal) from a cluster whose version is below
-    /// 5, and from a node of an older build.
+    /// 5.
     ///
     /// # Dropping the future
     /// The request is cancelled on the node. The command may still commit.

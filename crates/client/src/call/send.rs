@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use tenure_api::extension::{self, Detail, Extension};
 use tenure_api::frame::{Ask, Reply};
-use tenure_api::handshake::protocol_of;
 use tenure_api::{Refusal, TraceParent};
-use tenure_state_machine::{ClusterVersion, Name};
 use tokio::time::Instant;
 
 use crate::call::error::Obstacle;
@@ -22,9 +20,6 @@ use tenure_transport::{
 /// long distance or a slow disk. In that case the connection itself checks whether the node is
 /// alive.
 const SILENCE: Duration = Duration::from_millis(250);
-
-/// The first cluster version that has `abandon`.
-const ABANDON: ClusterVersion = ClusterVersion(5);
 
 /// A send without a usable reply.
 #[derive(Debug)]
@@ -198,15 +193,7 @@ fn failed(
     is_silent: bool,
 ) -> Failure {
     match &error {
-        // A node that cannot read an abandon, or an extension, keeps its whole cluster below that version.
-        ConnectionError::NotSent(NotSent::TooNew { needed, .. })
-            if [protocol_of(ABANDON), extension::PROTOCOL].contains(needed) =>
-        {
-            let needed = if *needed == extension::PROTOCOL { Name::SLOTS_SINCE } else { ABANDON };
-            let cluster_version = connection.version();
-            return Failure::end(Refusal::VersionNotFinalized { needed, cluster_version });
-        }
-        ConnectionError::NotSent(why @ (NotSent::TooLarge | NotSent::TooNew { .. })) => {
+        ConnectionError::NotSent(why @ NotSent::TooLarge) => {
             let reason = why.to_string();
             return Failure::end(Refusal::InvalidArgument { field: None, reason });
         }

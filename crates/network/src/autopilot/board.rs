@@ -24,7 +24,6 @@ use crate::health::probed::ProbedLinks;
 use crate::health::space::Space;
 use crate::health::{Details, Report, Verdict, explain, log_loss};
 use crate::leader::formation::Formation;
-use crate::raft::envelope::PROBE_PROTOCOL;
 
 /// An idle log is synced after this pause, so that a slow disk is known before a request meets it.
 const PROBE_PAUSE: Duration = Duration::from_secs(2);
@@ -191,7 +190,7 @@ impl Board {
 
     pub(crate) fn details(&self) -> Details {
         let record_bytes = self.state.record_bytes();
-        let responds = |link: &Link| link.is_older_build || link.report(self.election()).is_some();
+        let responds = |link: &Link| link.report(self.election()).is_some();
         let links = self.links.lock();
         let reaches = links.iter().filter(|(_, link)| responds(link)).map(|(id, _)| *id).collect();
         Details { reaches, record_bytes }
@@ -209,8 +208,7 @@ impl Board {
     pub(crate) fn own_probes(&self) -> BTreeMap<u64, bool> {
         let links = self.links.lock();
         let fresh = links.iter().filter(|(_, link)| link.report(self.fresh_for).is_some());
-        let probed = fresh.filter(|(_, link)| link.protocol >= PROBE_PROTOCOL);
-        let known = probed.filter(|(_, link)| !matches!(link.probes, ProbeState::Unknown { .. }));
+        let known = fresh.filter(|(_, link)| !matches!(link.probes, ProbeState::Unknown { .. }));
         known.map(|(id, link)| (*id, link.probes == ProbeState::Passing)).collect()
     }
 
@@ -246,10 +244,6 @@ impl Board {
 
     pub(super) fn report_age(&self, id: u64) -> Option<Duration> {
         self.links.lock().get(&id)?.report_age()
-    }
-
-    pub(super) fn is_older_build(&self, id: u64) -> bool {
-        self.links.lock().get(&id).is_some_and(|link| link.is_older_build)
     }
 
     /// Keeps a verdict, unless there is one of a later leader.
@@ -365,7 +359,7 @@ impl Board {
         Vec::from_iter(self.log.last_loss().and_then(|loss| log_loss::warning(self.id, loss)))
     }
 
-    /// None without a leader, and under one of an older build.
+    /// None without a leader.
     pub(crate) fn health(&self) -> Option<Health> {
         let verdict = self.verdict_within(self.fresh_for)?;
         let mut health = verdict.explain(&self.probed_links());

@@ -14,9 +14,6 @@ const USUAL_FOR: Duration = Duration::from_secs(10 * 60);
 
 #[derive(Debug, Default)]
 pub(super) struct Link {
-    pub(super) is_older_build: bool,
-    /// The protocol version of the polls.
-    pub(super) protocol: u16,
     /// This node's probes of the link.
     pub(super) probes: ProbeState,
     /// The results of the member's own probes, by the other end of each link.
@@ -38,8 +35,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn failed(&mut self) {
-        self.failing = self.failing.or(self.asked);
-        (self.asked, self.is_older_build) = (None, false);
+        self.failing = self.failing.or(self.asked.take());
     }
 
     pub(super) fn answered(&mut self, report: Report) {

@@ -3,7 +3,6 @@
 //! Followers ask, too. So each member knows whether its own network is slow, and a new leader has all
 //! reports at once.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +17,7 @@ use super::board::Board;
 use super::link::Link;
 use super::probes::{self, ProbeState};
 use crate::health::judge::ROUNDS;
-use crate::raft::envelope::{self, Request, Response};
+use crate::raft::envelope::{Request, Response};
 use crate::raft::send::PeerDialler;
 
 /// Most rounds between two dials. Both sides log a refused handshake.
@@ -86,44 +85,23 @@ impl Poller<'_> {
         let address = self.dialler.identity.addresses.rpc(self.id);
         let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
         let mut connection = self.dialler.dial(self.id, &address).await?;
-        self.update(|link| link.protocol = connection.protocol);
-        if connection.protocol < envelope::PROTOCOL {
-            self.update(|link| link.is_older_build = true);
-            connection.ended().await;
-            return Ok(());
-        }
         loop {
             let (published, verdict) = (self.board.published.notified(), self.board.own_verdict());
             // A leader polls after each verdict, so that its last one arrives before a transfer.
             let pause = self.board.round * if verdict.is_some() { 2 } else { 1 };
             self.update(|link| link.asked = Some(Instant::now()));
-            let request = match connection.protocol {
-                envelope::PROBE_PROTOCOL.. => Request::Probed(verdict),
-                envelope::RESIGNATION_PROTOCOL.. => Request::Resignation(verdict),
-                envelope::DETAILS_PROTOCOL.. => Request::Details(verdict),
-                _ => Request::Health(verdict),
-            };
+            let request = Request::Health(verdict);
             let answer = timeout(self.dialler.answer_within, connection.ask(&request)).await??;
-            let mut probed = BTreeMap::new();
-            // An older build does not say why it has resigned, so reads may have been the cause.
-            let (report, details, had_slow_reads) = match answer {
-                Response::Health(report) => (report, None, true),
-                Response::Details(report, details) => (report, Some(details), true),
-                Response::Resignation { report, details, had_slow_reads } => {
-                    (report, Some(details), had_slow_reads)
-                }
-                Response::Probed { report, details, had_slow_reads, passes } => {
-                    probed = passes;
-                    (report, Some(details), had_slow_reads)
-                }
-                _ => return Err(io::ErrorKind::InvalidData.into()),
+            let Response::Health { report, details, had_slow_reads, passes: probed } = answer
+            else {
+                return Err(io::ErrorKind::InvalidData.into());
             };
             self.update(|link| {
                 link.answered(report);
                 if link.probed.iter().any(|(to, passed)| *passed && probed.get(to) != Some(&true)) {
                     self.board.probe_failures.send_replace(());
                 }
-                (link.details, link.probed) = (details, probed);
+                (link.details, link.probed) = (Some(details), probed);
                 link.resigned_with_slow_reads = had_slow_reads;
             });
             self.backoff = 1;

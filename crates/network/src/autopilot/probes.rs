@@ -13,10 +13,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::board::Board;
-use super::link::Link;
 use crate::health::probed::link_finding;
 use crate::raft::connection::PeerConnection;
-use crate::raft::envelope::PROBE_PROTOCOL;
 use crate::raft::send::PeerDialler;
 
 /// Election timeouts between two probes, without backoff.
@@ -98,8 +96,7 @@ pub(super) async fn run(board: &Board, dialler: &PeerDialler, id: u64) {
             last_trouble = Instant::now();
         }
         // A probe would add to the load of a link whose polls are slow, and prove nothing.
-        let is_due = |link: &Link| link.protocol >= PROBE_PROTOCOL && link.is_quick(silence);
-        if !board.links.lock().get(&id).is_some_and(is_due) {
+        if !board.links.lock().get(&id).is_some_and(|link| link.is_quick(silence)) {
             last_trouble = Instant::now();
             continue;
         }
@@ -165,9 +162,6 @@ async fn probe(
     }
     let address = dialler.identity.addresses.rpc(id).ok_or(io::ErrorKind::AddrNotAvailable)?;
     let mut connection = dialler.dial(id, &address).await?;
-    if connection.protocol < PROBE_PROTOCOL {
-        return Err(io::ErrorKind::Unsupported.into());
-    }
     connection.probe(silence).await?;
     *kept = Some(connection);
     Ok(())

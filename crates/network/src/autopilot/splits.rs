@@ -98,8 +98,7 @@ fn suspects(board: &Board, dialler: &PeerDialler) -> BTreeMap<String, Option<u64
         addresses.extend_from_slice(&splits.expected_peers);
     }
     let mut suspects = BTreeMap::from_iter(addresses.into_iter().map(|address| (address, None)));
-    let is_silent = |id| board.report_of(id).is_none() && !board.is_older_build(id);
-    let silent = members.nodes().filter(|(id, _)| is_silent(**id));
+    let silent = members.nodes().filter(|(id, _)| board.report_of(**id).is_none());
     suspects.extend(silent.map(|(id, member)| (member.rpc.clone(), Some(*id))));
     suspects
 }

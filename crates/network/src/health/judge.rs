@@ -308,9 +308,7 @@ fn preferred(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u6
         verdict.voters().all(|(other, it)| region(other) != region(id) || it.unsteady.is_zero())
     };
     let ready = verdict.voters().filter(|(id, voter)| {
-        // The preference also holds during an upgrade.
-        let worst = if voter.observed.is_older_build { Fitness::Unknown } else { Fitness::Healthy };
-        let is_fit = voter.fitness() <= worst && voter.suspicion == 0;
+        let is_fit = voter.fitness() == Fitness::Healthy && voter.suspicion == 0;
         let reaches_all = topology.after(Step::Transfer(*id)).is_ok_and(|risk| risk.cut_off == 0)
             && facts.probed.failures(*id) == 0;
         *id != facts.leader && region(*id).is_some() && is_fit && is_steady(*id) && reaches_all

@@ -48,7 +48,7 @@ pub(crate) struct Risk {
 
 impl Verdict {
     /// `election` is the longest election timeout. A member without [`Details`] counts as reaching all
-    /// others, so that a cluster of an older release can be upgraded.
+    /// others, because nothing is known of its links.
     pub(crate) fn topology(
         &self,
         details: &BTreeMap<u64, Details>,

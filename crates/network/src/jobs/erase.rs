@@ -20,9 +20,7 @@ use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 use tenure_api::frame::{Ask, Consistency, Decided, Phase, Reply};
 use tenure_api::handshake::{Hello, Role};
 use tenure_state_machine::limits::ENTRY_NAMES;
-use tenure_state_machine::{
-    Answer, ClusterVersion, Command, Erase, EraseMany, Name, Record, State, time, visible,
-};
+use tenure_state_machine::{Answer, Command, Erase, EraseMany, Name, Record, State, time, visible};
 use tenure_storage::Page;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -47,9 +45,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(25);
 const APPLIED: Duration = Duration::from_secs(1);
 /// Pause before a member is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(20);
-
-/// The first cluster version whose leaders all understand [`EraseFrom::timed`].
-const TIMED_SINCE: ClusterVersion = ClusterVersion(6);
 
 /// When an erase began: the last token, and the cluster time. A later request is told only one of the
 /// two, and takes its own beginning for the other.
@@ -164,10 +159,7 @@ impl Eraser<'_> {
             Ok(true) => Ok(Ok(erased)),
             // The caller goes on from what was erased so far.
             Ok(false) | Err(_) if after != before => {
-                erased.next = after.map(|after| match self.gate.state.version() >= TIMED_SINCE {
-                    true => EraseFrom::timed(began.clock_ms, after),
-                    false => EraseFrom { through: began.token, after },
-                });
+                erased.next = after.map(|after| EraseFrom::timed(began.clock_ms, after));
                 Ok(Ok(erased))
             }
             Ok(false) => Err(Undecided::timed_out()),

@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use tenure_api::extension::{self, Detail, Extension};
+use tenure_api::extension::{Detail, Extension};
 use tenure_api::frame::{
     Ask, ClientFrame, Decided, FRAME_BYTES, Offer, Position, Reply, Request, ServerFrame,
 };
 use tenure_api::{Refusal, TraceParent};
 use tenure_state_machine::access::CredentialId;
-use tenure_state_machine::{Command, Name, Via};
+use tenure_state_machine::{Command, Via};
 use tenure_transport::wire::{self, Frames};
 use tenure_transport::{ReadHalf, WriteHalf};
 use tokio::io::AsyncWriteExt;
@@ -51,16 +51,9 @@ const LINGER: Duration = Duration::from_secs(1);
 /// How often a closed connection frees the memory of its decided completes.
 const SWEEP: Duration = Duration::from_millis(50);
 
-/// The oldest protocol version with [`Reply::Local`].
-const LOCAL: u16 = 4;
-/// The oldest one that marks the local answers in a batch.
-const LOCAL_IN_BATCH: u16 = 6;
-
 /// What the handshake has declared about a connection.
 #[derive(Debug)]
 pub(crate) struct Session {
-    /// The protocol version for all further frames.
-    pub(crate) protocol: u16,
     pub(crate) connected: Connected,
     /// The caller on a secured node.
     pub(crate) login: Option<Login>,
@@ -78,8 +71,6 @@ struct Client {
     login: Option<Login>,
     /// The client's address.
     from: IpAddr,
-    /// The protocol version of the connection.
-    protocol: u16,
     offers_to: Option<u64>,
     pending: Pending,
     outbox: Outbox<Resources>,
@@ -96,9 +87,9 @@ pub(crate) async fn serve(
     place: &Place,
     session: Session,
 ) -> io::Result<()> {
-    let Session { protocol, connected, login, from, offers_to } = session;
+    let Session { connected, login, from, offers_to } = session;
     let (pending, outbox) = (Pending::default(), Outbox::default());
-    let client = Arc::new(Client { router, login, from, protocol, offers_to, pending, outbox });
+    let client = Arc::new(Client { router, login, from, offers_to, pending, outbox });
     let _end = CloseOnDrop(&client);
     let reading = async {
         tokio::select! {
@@ -418,13 +409,7 @@ impl Client {
     /// Notes that a client has spoken as a node.
     fn forged(&self, connected: Connected, refusal: &Refusal) {
         let authority = connected.authority();
-        let origin = Origin {
-            reach: Reach::Cluster,
-            authority,
-            from: Some(self.from),
-            span: None,
-            needs_leader: false,
-        };
+        let origin = Origin { reach: Reach::Cluster, authority, from: Some(self.from), span: None };
         self.router.audit.denied(&origin, "forward", refusal);
         if let Some(login) = &self.login {
             login.failed();
@@ -440,14 +425,10 @@ impl Client {
         parent: Option<TraceParent>,
         permit: OwnedSemaphorePermit,
     ) -> Option<(Admitted, OwnedSemaphorePermit)> {
-        let Request { id, budget_ms, forwarded, mut ask } = request;
-        if self.protocol < extension::PROTOCOL && self.router.state.version() >= Name::SLOTS_SINCE {
-            ask.skip_slots();
-        }
+        let Request { id, budget_ms, forwarded, ask } = request;
         let reach = if forwarded { Reach::Forwarded } else { Reach::Cluster };
         let span = self.router.monitor.sample(parent, forwarded);
-        let needs_leader = self.protocol < LOCAL_IN_BATCH && matches!(ask, Ask::Batch(_));
-        let origin = Origin { reach, authority, from: Some(self.from), span, needs_leader };
+        let origin = Origin { reach, authority, from: Some(self.from), span };
         let budget = Duration::from_millis(budget_ms);
         let admitted = match self.router.admit_extended(ask, extension, budget, origin) {
             Ok(admitted) => admitted,
@@ -522,7 +503,7 @@ impl Client {
     ) {
         let (reply, details, reservations) = match answered {
             Ok(Answered { reply, details, via, reservations }) => {
-                let is_local = via == Via::Local && self.protocol >= LOCAL;
+                let is_local = via == Via::Local;
                 (Ok(if is_local { reply.known_locally() } else { reply }), details, reservations)
             }
             Err(refusal) => (Err(refusal), Vec::new(), Reservations::default()),
@@ -544,16 +525,13 @@ impl Client {
         if matches!(reply, Err(Refusal::NoLeader)) {
             details.extend(self.router.no_leader_cause().map(Detail::Cause));
         }
-        let details =
-            (self.protocol >= extension::PROTOCOL && !details.is_empty()).then_some(details);
+        let details = (!details.is_empty()).then_some(details);
         if let (Some(login), Err(Refusal::Unauthenticated)) = (&self.login, &reply) {
             login.failed();
         }
         let leader = self.router.other_leader();
         let weight = reply.as_ref().map_or(0, weight::reply);
-        let reply = reply.map(|reply| reply.in_protocol(self.protocol));
-        let reply = reply.map_err(|refusal| refusal.in_protocol(self.protocol));
-        let frame = ServerFrame { id, leader, reply };
+        let frame = ServerFrame { id, leader, reply: reply.map(Reply::with_local_marks) };
         if weight < weight::LARGE {
             return self.outbox.add(|bytes| encode(bytes, frame, details), resources);
         }

@@ -107,13 +107,7 @@ async fn serve(
     let welcome = service.welcome(&hello, &is_peer).await;
     if let (Role::Peer { .. }, Err(_)) = (role, &is_peer) {
         let authority = Authority::Client(None);
-        let origin = Origin {
-            reach: Reach::Cluster,
-            authority,
-            from: Some(from),
-            span: None,
-            needs_leader: false,
-        };
+        let origin = Origin { reach: Reach::Cluster, authority, from: Some(from), span: None };
         service.router.audit.denied(&origin, "raft", &Refusal::Unauthenticated);
     }
     let mut bytes = Vec::new();
@@ -130,19 +124,19 @@ async fn serve(
         (Welcome::OtherProtocols { protocols, .. }, _) => {
             Err(io::Error::other(format!("no protocol in common with {protocols}")))
         }
-        (Welcome::Accepted { protocol, .. }, Role::Peer { node_id, founding, .. }) => {
+        (Welcome::Accepted { .. }, Role::Peer { node_id, founding, .. }) => {
             place.take(connection_limits::Role::Peer, true).map_err(io::Error::other)?;
             let allowed = service.identity.check_peer(node_id, founding);
-            receive::serve(frames, write, protocol, &service.peers, node_id, allowed).await
+            receive::serve(frames, write, &service.peers, node_id, allowed).await
         }
-        (Welcome::Accepted { protocol, .. }, Role::Client) => {
+        (Welcome::Accepted { .. }, Role::Client) => {
             let connected = service.security.connected(&hello, &is_peer);
             let login = Login::new(&service.logins, from, connected.authority());
             let (router, drain) = (Arc::clone(&service.router), service.drain.clone());
             let region = service.identity.sites.own.region.as_ref();
-            let forwarder = hello.forwarder.filter(|node| node.gets_offers(protocol, region));
+            let forwarder = hello.forwarder.filter(|node| node.gets_offers(region));
             let offers_to = forwarder.map(|node| node.node_id);
-            let session = Session { protocol, connected, login, from, offers_to };
+            let session = Session { connected, login, from, offers_to };
             let serving = native::serve(frames, write, router, drain, place, session);
             service.router.clients.track_future(serving).await
         }

@@ -19,9 +19,6 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// Longest pause after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The oldest protocol version in which a node can ask for a tick.
-const PROTOCOL: u16 = 4;
-
 /// Asks for ticks.
 pub(crate) struct Ticks {
     pub(crate) state: StateStore,
@@ -76,9 +73,6 @@ impl Ticks {
             return Err(io::Error::other("this node has no incarnation yet"));
         }
         let mut connection = self.dialler.dial(leader.id, &leader.rpc).await?;
-        if connection.protocol < PROTOCOL {
-            return Err(io::Error::other("the leader's build is too old for this request"));
-        }
         let asked = self.bound.now();
         let frame = self.dialler.frame(PeerMessage::Tick);
         let PeerAnswer::Ticked { index } = connection.call(&frame).await? else {

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::raft::connection::unexpected;
-use crate::raft::envelope::{CALENDAR_PROTOCOL, Request, Response};
+use crate::raft::envelope::{Request, Response};
 use crate::raft::send::PeerDialler;
 use crate::time::calendar::{Calendar, Lags};
 use crate::time::cluster_time::LeaderTime;
@@ -69,9 +69,6 @@ impl Dates {
 
     async fn ask(&self, id: u64, address: &str) -> io::Result<Option<(u64, Lags)>> {
         let mut member = self.dialler.dial(id, address).await?;
-        if member.protocol < CALENDAR_PROTOCOL {
-            return Ok(None);
-        }
         let Response::Calendar(lags) = member.ask(&Request::Calendar).await? else {
             return Err(unexpected());
         };

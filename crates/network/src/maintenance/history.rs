@@ -20,7 +20,7 @@ use crate::membership::changes::Members;
 use crate::observe::tally::Counts;
 use crate::raft::messages::{PeerAnswer, PeerMessage};
 use crate::raft::send::PeerDialler;
-use crate::raft::vitals::{self, Report, Reporter};
+use crate::raft::vitals::{Report, Reporter};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Time for the reports of a second to arrive. Later ones count in the next sample.
@@ -166,11 +166,6 @@ impl Recorder {
         address: &str,
     ) -> io::Result<()> {
         let mut connection = dialler.dial(id, address).await?;
-        if connection.protocol < vitals::PROTOCOL {
-            self.recorded.lock().heard.remove(&id);
-            connection.ended().await;
-            return Ok(());
-        }
         // Counts are compared only within a connection, because a restart sets them to zero.
         let mut before = None;
         loop {

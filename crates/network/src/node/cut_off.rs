@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::listeners::app::App;
 use crate::raft::messages::{PeerAnswer, PeerMessage};
-use crate::raft::vitals;
 
 /// The minimum time without an append or a verdict before this node asks the other voters.
 const SILENCE: Duration = Duration::from_millis(1500);
@@ -100,9 +99,6 @@ async fn poll_connection(app: &App, id: u64, evidence: &Mutex<Evidence>) -> io::
     let dialler = &app.members.dialler;
     let address = dialler.identity.addresses.rpc(id).ok_or(io::ErrorKind::AddrNotAvailable)?;
     let mut connection = dialler.dial(id, &address).await?;
-    if connection.protocol < vitals::PROTOCOL {
-        return Err(io::ErrorKind::Unsupported.into());
-    }
     let mut applied = u64::MAX;
     loop {
         let frame = dialler.frame(PeerMessage::Report);

@@ -76,13 +76,8 @@ async fn advertise(
 ) -> Result<(), String> {
     let change = Change::Add(this.clone());
     if app.router.serves() {
-        let origin = Origin {
-            reach: Reach::ThisNode,
-            authority: Authority::Full,
-            from: None,
-            span: None,
-            needs_leader: false,
-        };
+        let origin =
+            Origin { reach: Reach::ThisNode, authority: Authority::Full, from: None, span: None };
         let asked = app.router.ask(Ask::Change(change), LIMIT, origin).await;
         return asked.map(|_| ()).map_err(|refusal| refusal.to_string());
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use tenure_api::handshake::PROTOCOLS;
 use tenure_transport::wire::{self, Frames};
 use tenure_transport::{ReadHalf, Socket, WriteHalf};
 use tokio::io::AsyncWriteExt as _;
@@ -17,8 +16,6 @@ use crate::raft::messages::{PeerAnswer, PeerFrame};
 /// An open connection to a peer.
 #[derive(Debug)]
 pub(crate) struct PeerConnection {
-    /// The protocol version of the frames.
-    pub(crate) protocol: u16,
     pub(super) frames: Frames<ReadHalf>,
     pub(super) write: WriteHalf,
     pub(super) bytes: Vec<u8>,
@@ -32,8 +29,7 @@ impl PeerConnection {
     pub(super) fn new(socket: Socket) -> Self {
         let Socket { read, write } = socket;
         let (frames, bytes) = (Frames::new(read), Vec::new());
-        let protocol = PROTOCOLS.min;
-        Self { protocol, frames, write, bytes, unanswered: 0, answer_due: Instant::now() }
+        Self { frames, write, bytes, unanswered: 0, answer_due: Instant::now() }
     }
 
     pub(super) fn push(&mut self, frame: &PeerFrame) -> io::Result<()> {
@@ -51,7 +47,6 @@ impl PeerConnection {
         decoded(&self.exchange().await?)
     }
 
-    /// Only from [`envelope::PROTOCOL`] on.
     pub(crate) async fn ask(&mut self, request: &Request) -> io::Result<Response> {
         envelope::push(&mut self.bytes, request)?;
         self.response().await
@@ -63,8 +58,8 @@ impl PeerConnection {
         envelope::open(&frame).unwrap_or_else(|| decoded(&frame).and(Err(unexpected())))
     }
 
-    /// Exchanges two full segments in each direction, from [`envelope::PROBE_PROTOCOL`] on. That may take
-    /// any time, but fails with `TimedOut` if it makes no progress for `silence`.
+    /// Exchanges two full segments in each direction. That may take any time, but fails
+    /// with `TimedOut` if it makes no progress for `silence`.
     pub(crate) async fn probe(&mut self, silence: Duration) -> io::Result<()> {
         let padding = envelope::padding(self.write.segment_bytes());
         envelope::push(&mut self.bytes, &Request::Probe(padding))?;
@@ -94,7 +89,7 @@ impl PeerConnection {
         self.frames.next().now_or_never().is_none()
     }
 
-    /// Returns when a connection without calls ends. Only then can its peer have another build.
+    /// Returns when a connection without calls ends.
     pub(crate) async fn ended(&mut self) {
         drop(self.frames.next().await);
     }

@@ -1,5 +1,4 @@
-//! The messages of protocol 8 and later. The enums in [`super::messages`] are public and exhaustive,
-//! so they cannot grow.
+//! The messages between nodes that are sent in envelopes, beside those of [`super::messages`].
 //!
 //! An envelope begins with a byte with which no other frame between nodes begins. THE WIRE FORMAT.
 
@@ -14,39 +13,25 @@ use tenure_state_machine::access::Principal;
 use tenure_transport::wire;
 
 use crate::health::{Details, Report, Verdict};
+use crate::raft::messages::Reserved;
 use crate::time::calendar::Lags;
 
-/// The oldest protocol version that has envelopes.
-pub(crate) const PROTOCOL: u16 = 8;
-/// The oldest one that has [`Request::Relay`].
-pub(crate) const RELAY_PROTOCOL: u16 = 9;
-/// The oldest one that has [`Request::Details`].
-pub(crate) const DETAILS_PROTOCOL: u16 = 10;
-/// The oldest one that has [`Request::Calendar`].
-pub(crate) const CALENDAR_PROTOCOL: u16 = 10;
-/// The oldest one that has [`Request::Resignation`].
-pub(crate) const RESIGNATION_PROTOCOL: u16 = 11;
-/// The oldest one that has [`Request::Probe`] and [`Request::Probed`].
-pub(crate) const PROBE_PROTOCOL: u16 = 12;
 const MARKER: u8 = 0xff;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Asks for a report. A leader sends its verdict.
-    Health(Option<Verdict>),
+    Reserved0(Reserved),
     /// Begins or resumes the transfer of a snapshot. Its chunks need not wait for their answers.
     Snapshot {
         transfer: u64,
     },
     /// Answered by a head and the parts of a body. Then the connection ends.
     Relay(Relayed),
-    /// Like [`Request::Health`], and also asks for the details.
-    Details(Option<Verdict>),
+    Reserved3(Reserved),
     Calendar,
-    /// Like [`Request::Details`], and also asks why the member last resigned.
-    Resignation(Option<Verdict>),
-    /// Like [`Request::Resignation`], and also asks for the results of the member's probes.
-    Probed(Option<Verdict>),
+    Reserved5(Reserved),
+    /// Asks for the member's health. A leader sends its verdict.
+    Health(Option<Verdict>),
     /// Has [`padding`], and so has its response.
     Probe(String),
 }
@@ -70,7 +55,7 @@ pub(crate) struct Relayed {
 pub(crate) enum Response {
     /// No answer yet: a frame is still arriving, and has grown.
     Receiving,
-    Health(Report),
+    Reserved1(Reserved),
     /// The last file of this transfer that the receiver has, and its length so far.
     Snapshot(Option<(String, u64)>),
     /// The head of the response to a relayed request.
@@ -80,18 +65,14 @@ pub(crate) enum Response {
     },
     /// A part of its body. None at its end.
     Body(Option<Vec<u8>>),
-    Details(Report, Details),
+    Reserved5(Reserved),
     /// The member's term and lags. None if it does not know the leader's time.
     Calendar(Option<(u64, Lags)>),
-    Resignation {
+    Reserved7(Reserved),
+    Health {
         report: Report,
         details: Details,
         /// Whether the member's reads were slow when it last resigned.
-        had_slow_reads: bool,
-    },
-    Probed {
-        report: Report,
-        details: Details,
         had_slow_reads: bool,
         /// Whether large packets pass, for each member of which the probes have shown that.
         passes: BTreeMap<u64, bool>,
@@ -137,10 +118,8 @@ mod tests {
         let mut verdict = Verdict::default();
         verdict.members.entry(2).or_default().observed.report = Some(Report::default());
         let lines = [
-            line(Request::Health(Some(verdict))),
             line(Request::Snapshot { transfer: 7 }),
             line(Response::Receiving),
-            line(Response::Health(Report { free_bytes: 9, voters: Some(3), ..Report::default() })),
             line(Response::Snapshot(Some(("000010.sst".to_owned(), 4)))),
             line(Request::Relay(Relayed {
                 client: None,
@@ -152,21 +131,10 @@ mod tests {
             })),
             line(Response::Head { status: 200, fields: Vec::new() }),
             line(Response::Body(Some("{}".into()))),
-            line(Request::Details(None)),
-            line(Response::Details(
-                Report::default(),
-                Details { reaches: [2].into(), record_bytes: Some(7) },
-            )),
             line(Request::Calendar),
             line(Response::Calendar(Some((3, Lags::default())))),
-            line(Request::Resignation(None)),
-            line(Response::Resignation {
-                report: Report::default(),
-                details: Details::default(),
-                had_slow_reads: true,
-            }),
-            line(Request::Probed(None)),
-            line(Response::Probed {
+            line(Request::Health(None)),
+            line(Response::Health {
                 report: Report::default(),
                 details: Details::default(),
                 had_slow_reads: true,
@@ -174,6 +142,13 @@ mod tests {
             }),
             line(Request::Probe("ab".to_owned())),
             line(Response::Probe("cd".to_owned())),
+            line(Request::Health(Some(verdict))),
+            line(Response::Health {
+                report: Report { free_bytes: 9, voters: Some(3), ..Report::default() },
+                details: Details { reaches: [2].into(), record_bytes: Some(7) },
+                had_slow_reads: false,
+                passes: BTreeMap::new(),
+            }),
         ];
         let mut mint = goldenfile::Mint::new("tests/golden");
         write!(mint.new_goldenfile("envelopes.txt").unwrap(), "{}", lines.concat()).unwrap();

@@ -9,8 +9,8 @@ use crate::raft::messages::{Append, Candidacy};
 
 /// An append as Raft may take it: with a commit index only if that is of the sender's own term.
 ///
-/// This protects a node during a rolling upgrade. A deposed leader of release 0.3.0 or earlier can
-/// send the commit index of its successor, which would commit entries that the successor has replaced.
+/// A deposed leader that sent the commit index of its successor would commit entries that the
+/// successor has replaced.
 pub(super) fn checked(append: Append) -> io::Result<AppendEntriesRequest<TypeConfig>> {
     let mut request = AppendEntriesRequest::<TypeConfig>::try_from(append)?;
     let term = request.vote.leader_id.term;

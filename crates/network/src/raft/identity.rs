@@ -105,7 +105,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::handshake::{Build, Hello, OTHER_CLUSTER, Role, Welcome};
+use tenure_api::handshake::{Build, Hello, OTHER_CLUSTER, PROTOCOLS, Role, Welcome};
 use tenure_state_machine::{
     ClusterVersion, Command, Founding, Incarnation, NameKey, Reached, Versions,
 };
@@ -123,8 +123,6 @@ use crate::raft::sites::{Site, Sites};
 
 /// Time for the incarnation to be committed. After that it is proposed again.
 const LIMIT: Duration = Duration::from_secs(10);
-/// The first protocol in which a handshake can say that a node was removed.
-const REMOVED_SINCE: u16 = 4;
 /// Pause before the incarnation is proposed again after a refusal.
 const PAUSE: Duration = Duration::from_millis(25);
 
@@ -237,11 +235,9 @@ impl Identity {
         let (node_id, founding) = (self.node_id, self.founding());
         let role = Role::Peer { node_id, called, founding, seen: self.seen.reached(called) };
         let rpc = Some(self.address.rpc.clone()).filter(|rpc| !rpc.is_empty());
-        let (build, protocols) = (self.build.clone(), self.build.own_protocols());
         let (process, last) = (Some(self.process.clone()), self.last_entry());
         Hello {
-            protocols,
-            build,
+            build: self.build.clone(),
             rpc,
             process,
             last,
@@ -252,9 +248,8 @@ impl Identity {
     /// The answer of this node to a handshake.
     pub(crate) fn welcome(&self, hello: &Hello) -> Welcome {
         let refused = |reason: String| Welcome::Refused { reason };
-        let protocols = self.build.own_protocols();
-        let Some(protocol) = protocols.newest_common(hello.protocols) else {
-            return Welcome::OtherProtocols { protocols, build: self.build.clone() };
+        let Some(protocol) = PROTOCOLS.newest_common(hello.protocols) else {
+            return Welcome::OtherProtocols { protocols: PROTOCOLS, build: self.build.clone() };
         };
         if hello.cluster_id.as_ref().is_some_and(|wanted| *wanted != self.cluster_id) {
             return refused(format!("{OTHER_CLUSTER} {}", self.cluster_id));
@@ -272,8 +267,7 @@ impl Identity {
             }
             self.builds.lock().insert(node_id, hello.build.clone());
             // An empty node is told what to do when it wants to join.
-            let may_know = founding.is_some() && protocol >= REMOVED_SINCE;
-            let was_removed = may_know && self.state.removed_members().contains(&node_id);
+            let was_removed = founding.is_some() && self.state.removed_members().contains(&node_id);
             match self.decide(Facts::Caller { id: node_id, founding, seen, was_removed }) {
                 Decision::Refuse(why @ Objection::Removed { .. }) => {
                     return Welcome::Removed { reason: why.to_string() };
@@ -311,12 +305,11 @@ impl Identity {
         }
     }
 
-    /// Checks the answer of the node `called` to a handshake, and returns the protocol version of the
-    /// connection. The error says why the connection cannot be used.
-    pub(crate) fn check_welcome(&self, called: u64, welcome: Welcome) -> io::Result<u16> {
+    /// Checks the answer of the node `called` to a handshake. The error says why the connection
+    /// cannot be used.
+    pub(crate) fn check_welcome(&self, called: u64, welcome: Welcome) -> io::Result<()> {
         match welcome {
             Welcome::Accepted {
-                protocol,
                 node_id,
                 build,
                 version,
@@ -353,10 +346,10 @@ impl Identity {
                 if let Some(warning) = self.sites.hear(node_id, Site { region, profile }) {
                     tracing::warn!("{warning}");
                 }
-                Ok(protocol)
+                Ok(())
             }
             Welcome::OtherProtocols { protocols, build } => {
-                let reason = other_protocols(called, protocols, &build, self.build.own_protocols());
+                let reason = other_protocols(called, protocols, &build);
                 tracing::error!("{reason}");
                 Err(io::Error::other(reason))
             }
@@ -558,11 +551,11 @@ fn position(id: LogId) -> Reached {
 }
 
 /// The error when two nodes have no protocol in common.
-fn other_protocols(called: u64, protocols: Versions, build: &Build, own: Versions) -> String {
+fn other_protocols(called: u64, protocols: Versions, build: &Build) -> String {
     let build = &build.build;
     format!(
         "node {called} runs build {build} and speaks protocol {protocols}, this one speaks \
-         {own}: update the older one"
+         {PROTOCOLS}: update the older one"
     )
 }
 

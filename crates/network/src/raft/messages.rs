@@ -17,6 +17,11 @@ mod forms;
 
 pub(crate) use forms::{stream_result, streamed, transfer_response, transferred};
 
+/// Holds the place of a variant that is no longer sent, because bincode numbers variants by their
+/// position. It has no value, so it can be neither sent nor decoded.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum Reserved {}
+
 /// A message from the node that has opened the connection.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PeerFrame {
@@ -40,9 +45,9 @@ pub enum PeerMessage {
     PreVote(Candidacy),
     /// Answered with [`PeerAnswer::Transfer`].
     Transfer(Transfer),
-    /// Begins a snapshot. Chunks follow, then the end. Each message is answered.
-    SnapshotBegin,
-    /// A part of one of its files.
+    /// Never sent.
+    Reserved5(Reserved),
+    /// A part of a file of the snapshot that an envelope has begun. Each chunk is answered.
     SnapshotChunk(Chunk),
     /// All files are sent: the receiver installs them. Answered with [`PeerAnswer::Snapshot`].
     SnapshotEnd {
@@ -56,11 +61,11 @@ pub enum PeerMessage {
         /// The node in question.
         node_id: u64,
     },
-    /// Asks the leader for a stamped entry. Answered with [`PeerAnswer::Ticked`]. Protocol 4.
+    /// Asks the leader for a stamped entry. Answered with [`PeerAnswer::Ticked`].
     Tick,
-    /// Measures the round trip. Answered with [`PeerAnswer::Probed`]. Protocol 4.
+    /// Measures the round trip. Answered with [`PeerAnswer::Probed`].
     Probe,
-    /// Asks for the receiver's counts. Answered with [`PeerAnswer::Reported`]. Protocol 5.
+    /// Asks for the receiver's counts. Answered with [`PeerAnswer::Reported`].
     Report,
 }
 
@@ -119,19 +124,19 @@ pub enum PeerAnswer {
     /// The node could not handle the message. Its Raft has stopped, its disk has failed, or it does
     /// not accept Raft messages from the sender.
     Failed(String),
-    /// To [`PeerMessage::Tick`]: the entry is committed. Protocol 4.
+    /// To [`PeerMessage::Tick`]: the entry is committed.
     Ticked {
         /// An applied index of the leader. It is that of the entry, or a later one.
         index: u64,
     },
-    /// To [`PeerMessage::Probe`]. Protocol 4.
+    /// To [`PeerMessage::Probe`].
     Probed {
         /// The records that clients of this node were granted in the last five minutes.
         first_attempts: u64,
         /// Whether the node would refuse acquires and completes as a leader, for lack of disk space.
         is_full: bool,
     },
-    /// To [`PeerMessage::Report`]. Protocol 5.
+    /// To [`PeerMessage::Report`].
     Reported(Box<Report>),
 }
 
@@ -197,7 +202,7 @@ impl PeerMessage {
             Self::Vote(_)
             | Self::PreVote(_)
             | Self::Transfer(_)
-            | Self::SnapshotBegin
+            | Self::Reserved5(_)
             | Self::SnapshotChunk(_)
             | Self::HaveYouSeen { .. }
             | Self::Tick
@@ -295,7 +300,6 @@ mod tests {
                 to_node_id: 2,
                 last_log_id: log_id(8),
             }),
-            PeerMessage::SnapshotBegin,
             PeerMessage::SnapshotChunk(Chunk { file, offset: 4, bytes, checksum: 5 }),
             PeerMessage::SnapshotEnd { vote: vote(), meta },
             PeerMessage::HaveYouSeen { node_id: 3 },

@@ -62,7 +62,6 @@ const PROGRESS: Duration = Duration::from_millis(500);
 /// The way back to the peer, for answers and for notices of progress.
 struct Replies {
     write: tokio::sync::Mutex<WriteHalf>,
-    protocol: u16,
 }
 
 impl Replies {
@@ -85,8 +84,7 @@ async fn next_frame(frames: &mut Frames<ReadHalf>, replies: &Replies) -> io::Res
             frames.more().await.map_err(io::Error::other)?;
             continue;
         }
-        let is_due = told.get_or_insert_with(Instant::now).elapsed() >= PROGRESS;
-        if is_due && replies.protocol >= envelope::PROTOCOL {
+        if told.get_or_insert_with(Instant::now).elapsed() >= PROGRESS {
             let mut notice = Vec::new();
             envelope::push(&mut notice, &Response::Receiving)?;
             replies.send(&mut notice).await?;
@@ -152,13 +150,12 @@ struct Reading {
 pub(crate) async fn serve(
     mut frames: Frames<ReadHalf>,
     write: WriteHalf,
-    protocol: u16,
     service: &PeerService,
     from: u64,
     allowed: io::Result<()>,
 ) -> io::Result<()> {
     let segment_bytes = write.segment_bytes();
-    let replies = Replies { write: write.into(), protocol };
+    let replies = Replies { write: write.into() };
     let mut receiving = None;
     let mut bytes = Vec::new();
     let mut carries_probes = false;
@@ -226,6 +223,7 @@ pub(crate) async fn serve(
 fn voted_in(message: &PeerMessage) -> Option<u64> {
     match message {
         PeerMessage::PreVote(_)
+        | PeerMessage::Reserved5(_)
         | PeerMessage::HaveYouSeen { .. }
         | PeerMessage::Tick
         | PeerMessage::Probe
@@ -234,7 +232,6 @@ fn voted_in(message: &PeerMessage) -> Option<u64> {
         PeerMessage::Append(_)
         | PeerMessage::Stream(_)
         | PeerMessage::Transfer(_)
-        | PeerMessage::SnapshotBegin
         | PeerMessage::SnapshotChunk(_)
         | PeerMessage::SnapshotEnd { .. } => Some(message.leads_in().unwrap_or(0)),
     }
@@ -307,16 +304,7 @@ impl PeerService {
     ) -> Result<Response, String> {
         self.check_sender(allowed)?;
         match request {
-            Request::Health(verdict) => Ok(Response::Health(self.host.report(verdict))),
-            Request::Details(verdict) => {
-                Ok(Response::Details(self.host.report(verdict), self.host.details()))
-            }
-            Request::Resignation(verdict) => Ok(Response::Resignation {
-                report: self.host.report(verdict),
-                details: self.host.details(),
-                had_slow_reads: self.host.resigned_with_slow_reads(),
-            }),
-            Request::Probed(verdict) => Ok(Response::Probed {
+            Request::Health(verdict) => Ok(Response::Health {
                 report: self.host.report(verdict),
                 details: self.host.details(),
                 had_slow_reads: self.host.resigned_with_slow_reads(),
@@ -360,10 +348,6 @@ impl PeerService {
             }
             PeerMessage::Transfer(request) => {
                 self.transfer(request.try_into().map_err(text)?).await?
-            }
-            PeerMessage::SnapshotBegin => {
-                *receiving = Some(Download::begin(&self.state).map_err(text)?);
-                PeerAnswer::SnapshotGoOn
             }
             PeerMessage::SnapshotChunk(chunk) => {
                 let download = receiving.clone().ok_or("no snapshot was begun")?;

@@ -111,7 +111,7 @@ impl PeerDialler {
         handshake::push(&mut connection.bytes, &self.identity.hello(called));
         connection.flush().await?;
         let welcome = connection.frames.handshake().await.map_err(handshake_error)?;
-        connection.protocol = self.identity.check_welcome(called, welcome).map_err(wrong_peer)?;
+        self.identity.check_welcome(called, welcome).map_err(wrong_peer)?;
         Ok(connection)
     }
 

@@ -9,7 +9,7 @@ use tenure_state_machine::placement::Region;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Site {
     pub(crate) region: Option<Region>,
-    /// The name of its profile. Earlier builds say none.
+    /// The name of its profile.
     pub(crate) profile: Option<String>,
 }
 

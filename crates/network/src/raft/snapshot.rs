@@ -1,5 +1,5 @@
 //! The transfer of a snapshot's files. Chunks are pipelined, and after a broken connection the transfer
-//! resumes where it was. An older build gets one chunk for each round trip, and starts again.
+//! resumes where it was.
 
 pub(crate) mod receive;
 pub(super) mod send;

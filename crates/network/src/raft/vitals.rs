@@ -13,8 +13,6 @@ use crate::observe::metrics::Metrics;
 use crate::observe::tally::Counts;
 use crate::security::Security;
 
-/// The oldest protocol version that has reports.
-pub(crate) const PROTOCOL: u16 = 5;
 /// The purge backlog is counted up to this many records.
 const PURGE_COUNTED: u64 = 100_000;
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -24,8 +23,6 @@ const WINDOW: Duration = Duration::from_secs(5 * 60);
 const SAMPLES: usize = 9;
 /// A quorum is in another region if its round trip is at least this long.
 const FAR: Duration = Duration::from_millis(5);
-/// The oldest protocol version that has probes.
-const PROTOCOL: u16 = 4;
 
 /// What this node has measured, by the id of the member. It has its own first attempts, too.
 #[derive(Debug, Default)]
@@ -35,7 +32,6 @@ pub(crate) struct Measured(Mutex<BTreeMap<u64, Measurement>>);
 struct Measurement {
     round_trips: VecDeque<Duration>,
     first_attempts: u64,
-    is_full: bool,
 }
 
 impl Measured {
@@ -54,11 +50,6 @@ impl Measured {
     /// The records that clients of a member were granted within [`WINDOW`].
     pub(crate) fn first_attempts(&self, id: u64) -> u64 {
         self.0.lock().get(&id).map_or(0, |measured| measured.first_attempts)
-    }
-
-    /// Whether a member has reported that its disk is full.
-    pub(crate) fn is_full(&self, id: u64) -> bool {
-        self.0.lock().get(&id).is_some_and(|measured| measured.is_full)
     }
 
     /// Returns the number of samples that there are now.
@@ -121,9 +112,7 @@ impl Probes {
                 }
             }
             links = join_all(probes).await.into_iter().flatten().collect();
-            let answers =
-                |id: &u64| links.get(id).is_some_and(|link| link.connection.protocol >= PROTOCOL);
-            self.measured.0.lock().retain(|id, _| *id == this || answers(id));
+            self.measured.0.lock().retain(|id, _| *id == this || links.contains_key(id));
             if let Some(round_trip) = self.measured.to_quorum(members.voter_ids()) {
                 self.bound.set_quorum_is_far(round_trip >= FAR);
                 self.proposer.set_round_trip(round_trip);
@@ -140,15 +129,10 @@ impl Probes {
                 Link { connection: self.dialler.dial(id, address).await.ok()?, has_warned: false }
             }
         };
-        if link.connection.protocol < PROTOCOL {
-            let is_open = link.connection.ended().now_or_never().is_none();
-            return is_open.then_some((id, link));
-        }
         let (frame, sent) = (self.dialler.frame(PeerMessage::Probe), Instant::now());
         let answer = timeout(self.dialler.timeout, link.connection.call(&frame)).await;
-        let Ok(Ok(PeerAnswer::Probed { first_attempts, is_full })) = answer else { return None };
+        let Ok(Ok(PeerAnswer::Probed { first_attempts, .. })) = answer else { return None };
         let samples = self.measured.note(id, sent.elapsed(), first_attempts);
-        self.measured.0.lock().entry(id).or_default().is_full = is_full;
         let round_trip = self.measured.round_trip(id)?;
         self.dialler.streams.set_round_trip(id, round_trip);
         if samples == SAMPLES && round_trip >= self.heartbeat && !link.has_warned {

@@ -30,7 +30,7 @@ pub(crate) struct Rules<'a> {
     /// None if any valid credential will do. The commands of a batch are checked one by one.
     pub(crate) permission: Option<Need<'a>>,
     pub(crate) audited: Audited,
-    /// The first cluster version that has it. An older leader could not decode it.
+    /// The first cluster version that has it.
     pub(crate) since: ClusterVersion,
 }
 

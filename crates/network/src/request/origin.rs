@@ -15,8 +15,6 @@ pub(crate) struct Origin {
     pub(crate) from: Option<IpAddr>,
     /// The request's span on this node, if it is traced.
     pub(crate) span: Option<Span>,
-    /// Rules out a local replay, because the caller could not be told that it got one.
-    pub(crate) needs_leader: bool,
 }
 
 /// How far a request may be forwarded.

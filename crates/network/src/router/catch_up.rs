@@ -24,13 +24,8 @@ pub(crate) async fn catch_up(router: &Arc<Router>) -> Result<(), Refusal> {
     // COMPLETE one this node could answer by itself, from its old state.
     let name = Name::new("any", &uuid::Uuid::now_v7().to_string())?;
     let read = Ask::Get { name, consistency: Consistency::Linearizable };
-    let origin = Origin {
-        reach: Reach::Cluster,
-        authority: Authority::Full,
-        from: None,
-        span: None,
-        needs_leader: false,
-    };
+    let origin =
+        Origin { reach: Reach::Cluster, authority: Authority::Full, from: None, span: None };
     let Reply::Record { at, .. } = router.ask(read, CATCH_UP, origin).await?.reply else {
         return Err(Refusal::NoLeader);
     };

@@ -60,8 +60,7 @@ impl Forwarder {
         timeout: Duration,
         early: Early,
     ) -> Self {
-        let has_offers = identity.build.own_protocols().include(handshake::Forwarder::PROTOCOL);
-        let region = identity.sites.own.region.clone().filter(|_| has_offers);
+        let region = identity.sites.own.region.clone();
         Self {
             introduction: region
                 .map(|region| handshake::Forwarder { node_id: identity.node_id, region }),
@@ -140,7 +139,7 @@ impl Forwarder {
             .introduction
             .as_ref()
             .filter(|_| extension.is_none())
-            .is_some_and(|this| this.gets_offers(connection.protocol(), connection.region()));
+            .is_some_and(|this| this.gets_offers(connection.region()));
         let (offered, expected) = gets_offers.then(|| self.early.expect(&ask)).flatten().unzip();
         let mut envelope = Envelope::from(sender);
         envelope.trace = origin.span.map(|span| span.own);

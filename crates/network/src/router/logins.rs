@@ -121,7 +121,6 @@ impl Login {
             authority: self.authority,
             from: Some(self.from),
             span: None,
-            needs_leader: false,
         }
     }
 

@@ -43,7 +43,6 @@ impl LostAdmin {
                 authority: Authority::Full,
                 from: None,
                 span: None,
-                needs_leader: false,
             };
             let reply = self.0.ask(ask, LIMIT, origin).await?.reply;
             if let Reply::Answer(decided) = reply

@@ -16,9 +16,7 @@ use crate::router::Router;
 impl Router {
     /// Whether this node answers a duplicate by its bound, if it can.
     pub(super) fn may_replay(&self, origin: &Origin) -> bool {
-        origin.reach == Reach::Cluster
-            && !origin.needs_leader
-            && (self.bound.quorum_is_far() || !self.serves())
+        origin.reach == Reach::Cluster && (self.bound.quorum_is_far() || !self.serves())
     }
 
     /// Answers the duplicates that this node knows by its bound, and asks the leader for the rest.

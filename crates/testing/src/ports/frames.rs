@@ -8,7 +8,6 @@ use bytes::Bytes;
 use tenure_api::Response;
 use tenure_api::extension::{Detail, Extension, slot_of};
 use tenure_api::frame::{ClientFrame, Request, ServerFrame};
-use tenure_api::handshake::{self, PROTOCOLS, Welcome};
 use tenure_state_machine::codec;
 use tenure_transport::wire::{self, Frames};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -48,8 +47,6 @@ struct Connection {
     /// What is recorded of the requests in flight.
     talks: HashMap<u64, Talk>,
     pass: mpsc::UnboundedSender<Passed>,
-    /// The protocol of the connection.
-    protocol: u16,
 }
 
 impl Ports {
@@ -64,11 +61,6 @@ impl Ports {
         node.1.write_all(&handshake).await?;
         let (mut asked, mut answered) = (Frames::new(client.0), Frames::new(node.0));
         let welcome = answered.next().await.map_err(io::Error::other)?;
-        let protocol = match handshake::read(&welcome) {
-            Ok(Welcome::Accepted { protocol, .. }) => protocol,
-            // The node closes the connection.
-            Ok(_) | Err(_) => PROTOCOLS.min,
-        };
         let (pass, mut passed) = mpsc::unbounded_channel();
         let mut connection = Connection {
             ports: Arc::clone(self),
@@ -80,7 +72,6 @@ impl Ports {
             met: JoinSet::new(),
             talks: HashMap::new(),
             pass,
-            protocol,
         };
         write(&mut connection.client, &welcome).await?;
         loop {
@@ -130,8 +121,7 @@ impl Connection {
         };
         let Request { id, ask, .. } = request;
         if let Some(refusal) = change_refused(&ask) {
-            return write(&mut self.client, &encode_injected(id, self.protocol, Err(refusal)))
-                .await;
+            return write(&mut self.client, &encode_injected(id, Err(refusal))).await;
         }
         let met = self.ports.meet(&ask);
         if let Some(talk) = self.ports.talk(&ask, &met) {
@@ -149,8 +139,8 @@ impl Connection {
             pass.send(Passed { id, frame, answer }).ok()?;
             answered.await.ok()
         };
-        let (ports, protocol) = (Arc::clone(&self.ports), self.protocol);
-        let pass = ports.pass(ask, met, carry, move |reply| encode_injected(id, protocol, reply));
+        let ports = Arc::clone(&self.ports);
+        let pass = ports.pass(ask, met, carry, move |reply| encode_injected(id, reply));
         self.met.spawn(async move { (id, pass.await) });
         Ok(())
     }
@@ -188,8 +178,7 @@ impl Connection {
 }
 
 /// The frame of an answer that no node has given.
-fn encode_injected(id: u64, protocol: u16, reply: Injected) -> Bytes {
-    let reply = reply.map_err(|refusal| refusal.in_protocol(protocol));
+fn encode_injected(id: u64, reply: Injected) -> Bytes {
     // Such an answer is always small enough for a frame.
     let frame = codec::encode(&ServerFrame { id, leader: None, reply });
     frame.unwrap_or_default().into()

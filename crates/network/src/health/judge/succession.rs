@@ -66,8 +66,7 @@ impl<'a> UnhealthyLeader<'a> {
                 of(&self.report) >= of(&theirs).saturating_mul(MUCH_WORSE).max(*floor)
             }
             (None, Some(_)) => true,
-            // Without a report, only a leader that cannot serve is surely worse.
-            (_, None) => self.cannot_serve() && voter.observed.is_older_build,
+            (_, None) => false,
         }
     }
 

@@ -24,14 +24,13 @@ fn member(words: &str) -> Observed {
             "damaged" => report.is_damaged = true,
             "voters" => report.voters = Some(number),
             "learner" => member.is_voter = false,
-            "old" => member.is_older_build = true,
             "dead" | "hidden" => member.silence = MINUTE,
             "lag" => member.lag = ms,
-            "cut" | "records" | "needs" => {}
+            "unreported" | "cut" | "records" | "needs" => {}
             _ => panic!("{word}"),
         }
     }
-    let reports = !member.is_older_build && member.silence.is_zero();
+    let reports = !words.contains("unreported") && member.silence.is_zero();
     Observed { report: reports.then_some(report), is_full: report.is_full(), ..member }
 }
 
@@ -118,9 +117,9 @@ fn conditions_and_actions() {
         ("sync=2500, hidden, ok",            "slow_disk silent healthy",      Some(Resign(3))),
         ("sync=300, hidden, ok",             "slow_disk silent healthy",      None),
         ("sync=2500, lag=1500, ok",          "slow_disk healthy healthy",     Some(Resign(3))),
-        ("sync=2500, old, ok",               "slow_disk unknown healthy",     Some(Resign(3))),
-        ("sync=2500, free=200, old",         "slow_disk disk_full unknown",   Some(Resign(3))),
-        ("sync=300, old, old",               "slow_disk unknown unknown",     None),
+        ("sync=2500, unreported, ok",               "slow_disk unknown healthy",     Some(Resign(3))),
+        ("sync=2500, free=200, unreported",         "slow_disk disk_full unknown",   Some(Resign(3))),
+        ("sync=300, unreported, unreported",               "slow_disk unknown unknown",     None),
         ("free=100, ok, ok",                 "disk_full healthy healthy",     Some(Resign(2))),
         ("free=200, dead, ok",               "disk_full silent healthy",      Some(Resign(3))),
         ("free=100, free=200, free=200",     "disk_full disk_full disk_full", None),
@@ -349,7 +348,7 @@ fn a_member_without_space_is_paused_unless_it_is_needed_or_can_free_space() {
 #[test]
 fn a_member_may_stop_if_the_other_voters_are_a_healthy_majority() {
     for (members, may_stop) in [
-        ("ok, ok, old", &[1, 2, 3][..]),
+        ("ok, ok, unreported", &[1, 2, 3][..]),
         ("ok, free=100, ok", &[2]),
         ("ok, lag=1500, ok, learner", &[2, 4]),
         ("ok, dead, ok, ok, ok", &[1, 2, 3, 4, 5]),
@@ -375,7 +374,7 @@ fn a_member_may_stop_if_the_other_voters_are_a_healthy_majority() {
 fn too_few_voters_are_a_finding() {
     for (members, reasons) in [
         ("ok", ""),
-        ("ok, old, ok, learner", ""),
+        ("ok, unreported, ok, learner", ""),
         ("ok, learner, learner", "only 1 of 3 members are voters"),
         ("voters=5, ok, ok", "the cluster has 3 of the 5 voters that --voters asks for"),
     ] {

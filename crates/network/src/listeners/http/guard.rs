@@ -45,19 +45,13 @@ impl Origin {
         let parent = headers.get(TRACE).and_then(|value| TraceParent::read(value.as_bytes()));
         let span = app.router.monitor.sample(parent, false);
         let authority = app.security.authority(headers.get(AUTHORIZATION));
-        Self { reach, authority, from: Some(from), span, needs_leader: false }
+        Self { reach, authority, from: Some(from), span }
     }
 
     /// The origin that the port has noted with a request.
     pub(super) fn noted(noted: &Extensions) -> Self {
         let (reach, authority) = (Reach::ThisNode, Authority::Client(None));
-        noted.get().copied().unwrap_or(Self {
-            reach,
-            authority,
-            from: None,
-            span: None,
-            needs_leader: false,
-        })
+        noted.get().copied().unwrap_or(Self { reach, authority, from: None, span: None })
     }
 }
 

@@ -219,7 +219,6 @@ mod tests {
                 authority: Authority::Full,
                 from: None,
                 span: None,
-                needs_leader: false,
             },
             stopwatch: Stopwatch::since(Instant::now()),
             operation: "acquire",

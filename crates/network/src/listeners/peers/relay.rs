@@ -31,9 +31,6 @@ pub(crate) async fn send(
     body: Bytes,
     origin: Origin,
 ) -> io::Result<AxumResponse> {
-    if member.protocol < envelope::RELAY_PROTOCOL {
-        return Err(io::Error::other("its build is too old"));
-    }
     let mut fields = fields_of(&head.headers);
     fields.retain(|(name, _)| PASSED_ON.contains(&name.as_str()));
     let request = Request::Relay(Relayed {

@@ -26,7 +26,7 @@ fn ended() -> io::Error {
 }
 
 impl Download {
-    pub(crate) fn begin(state: &StateStore) -> io::Result<Self> {
+    fn begin(state: &StateStore) -> io::Result<Self> {
         let receiver = Some(state.receive_snapshot()?);
         Ok(Self(Arc::new(Mutex::new(Files { receiver, end: None }))))
     }

@@ -86,8 +86,8 @@ impl Upload<'_> {
         from: Position,
         progressed: &mut Option<Instant>,
     ) -> io::Result<()> {
-        let PeerConnection { protocol, frames, write, .. } = connection;
-        let window = &Semaphore::new(if *protocol < envelope::PROTOCOL { 1 } else { WINDOW });
+        let PeerConnection { frames, write, .. } = connection;
+        let window = &Semaphore::new(WINDOW);
         let (sent, mut unanswered) = mpsc::unbounded_channel();
         let chunks = async move {
             let ((first, resumed), mut bytes) = (from.unwrap_or_default(), Vec::new());
@@ -138,10 +138,6 @@ impl Upload<'_> {
 
 /// Returns how much the receiver has already.
 async fn begin(connection: &mut PeerConnection, transfer: u64) -> io::Result<Position> {
-    if connection.protocol < envelope::PROTOCOL {
-        let answer = connection.call(&frame(PeerMessage::SnapshotBegin)).await?;
-        return matches!(answer, PeerAnswer::SnapshotGoOn).then_some(None).ok_or_else(unexpected);
-    }
     match connection.ask(&Request::Snapshot { transfer }).await? {
         Response::Snapshot(position) => Ok(position),
         _ => Err(unexpected()),

@@ -124,8 +124,7 @@ async fn decide(
         {
             return Ok((Reply::Answer(Decided { answer, at }), Vec::new()));
         }
-        // Under an older leader, a heartbeat after this read does not stop the complete.
-        extension = Some(Extension::IfExpired).filter(|it| it.needs() <= app.state.version());
+        extension = Some(Extension::IfExpired);
     }
     ask(Ask::Command { command, wait_ms: 0 }, extension).await
 }
