@@ -57,7 +57,7 @@ impl Cause {
     }
 
     /// The title and the detail of its problem. The detail is the `reason` of a
-    /// [`Refusal::Overloaded`], also from older nodes. So it is part of the wire format.
+    /// [`Refusal::Overloaded`]. So it is part of the wire format.
     #[rustfmt::skip]
     pub(crate) fn texts(self) -> (&'static str, &'static str) {
         match self {

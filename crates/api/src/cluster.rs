@@ -39,7 +39,7 @@ pub struct Measurements {
     /// The members that are known to have too little free disk space.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub storage_full: Vec<u64>,
-    /// The leader's verdict. None without a leader, and under one of an earlier release.
+    /// The leader's verdict. None without a leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
     /// While there is no `health`: the findings that the node makes without a leader, such as a split.

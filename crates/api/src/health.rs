@@ -82,7 +82,7 @@ pub enum Condition {
     Silent,
     /// The member answers, but is seconds behind the leader.
     Lagging,
-    /// The member follows the leader, but sends no reports, like a node of an earlier release.
+    /// The member follows the leader, but has sent no recent report.
     #[default]
     #[serde(other)]
     Unknown,

@@ -224,10 +224,6 @@ impl Cluster<'_> {
                         plan.problems.push(format!("credential {id}: {detail}"));
                     }
                 }
-                Err(Stop::Problem(unknown)) if unknown.status == 405 => {
-                    let why = "this node is too old to declare credentials: upgrade it to 0.3.0";
-                    return Err(Stop::Refused(vec![why.to_owned()]));
-                }
                 Err(stop) => return Err(stop),
             }
         }

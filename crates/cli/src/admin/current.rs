@@ -1,9 +1,8 @@
-//! Makes sure that a listing or a backup has everything that was acknowledged. A node gives them from
-//! its own state, which may be old.
+//! Makes sure that a listing has everything that was acknowledged. A node lists records from its
+//! own state, which may be old.
 
 use std::time::Duration;
 
-use hyper::Method;
 use tenure_api::frame::{Consistency, List, Records};
 use tenure_api::selection::Selection;
 use tenure_api::{Listed, Refusal, View};
@@ -11,26 +10,15 @@ use tenure_client::{CallError, Client, Config};
 use tenure_state_machine::{At, Name};
 use tokio::time::{Instant, sleep};
 
-use crate::common::http;
 use crate::common::reply::Failure;
 
 /// Pause before a node is asked again that is behind.
 const BEHIND: Duration = Duration::from_millis(20);
-/// Time for a read. A node refuses it sooner.
-const READ: Duration = Duration::from_secs(15);
 
 /// A scope and key that no record has. Only a majority can say so, where any node could replay a
 /// COMPLETE record by itself.
 fn unused_name() -> (&'static str, String) {
     ("any", format!("{:032x}", rand::random::<u128>()))
-}
-
-/// The refusal of a node that cannot read linearizably. None after any other answer or failure.
-pub(super) async fn without_majority(client: &http::Client, node: &str) -> Option<http::Answer> {
-    let (scope, key) = unused_name();
-    let path = format!("/v1/scopes/{scope}/keys/{key}");
-    let answer = client.request(node, Method::GET, &path, None, READ).await.ok()?;
-    (answer.status == 503).then_some(answer)
 }
 
 /// Records, where the next page starts, and where they were read.

@@ -8,7 +8,7 @@ use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 use tenure_api::find::principal_scope;
 use tenure_api::frame::{List, PAGE_MAX, Records, Reply};
 use tenure_api::{Code, Refusal, Response, ViewState};
-use tenure_client::{CallError, Client, Config};
+use tenure_client::{Client, Config};
 use tenure_state_machine::{Invalid, Name};
 
 use super::coverage;
@@ -193,13 +193,7 @@ impl Erase {
         }
         // The erase begins before the count: an action that ends meanwhile keeps its result.
         request.from = Some(EraseFrom::timed(lister.now_ms, String::new()));
-        Ok(Ok(match erase(client, request.clone(), slots.clone(), Some(count)).await {
-            // An earlier build cannot be told the beginning.
-            Err(Failure::Erase(CallError::Refused(Refusal::InvalidArgument { .. }))) => {
-                erase(client, EraseRequest { from: None, ..request }, slots, Some(count)).await?
-            }
-            erased => erased?,
-        }))
+        Ok(Ok(erase(client, request, slots, Some(count)).await?))
     }
 
     async fn by_time(

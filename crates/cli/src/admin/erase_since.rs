@@ -95,7 +95,7 @@ impl Since {
     }
 }
 
-/// None if no node can tell, such as those of earlier builds.
+/// None if no node can tell.
 async fn ask(config: &Config, unix_ms: u64) -> Option<ClusterTime> {
     let (tls, credential) = (config.tls.clone(), config.credential.clone());
     let keys = Keys { tls, credential, credential_file: None };

@@ -28,12 +28,11 @@ struct History {
     commands: Vec<Event>,
 }
 
-/// Nodes of earlier builds send no outcomes.
 #[derive(Debug, Deserialize)]
 struct Event {
     index: u64,
     stamp_ms: u64,
-    /// The event's age. Missing from earlier builds, and if the node is uncertain of the age.
+    /// The event's age. Missing if the node is uncertain of the age.
     age_ms: Option<i64>,
     command: String,
     holder: Option<String>,

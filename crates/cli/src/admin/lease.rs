@@ -126,15 +126,10 @@ impl Complete {
             let body = STANDARD.encode(payload.body());
             json!({ "type": payload.kind(), "body": body, "attributes": attributes })
         });
-        let mut body = json!({
+        Ok(json!({
             "scope": scope, "key": key, "token": token, "reason": reason,
-            "payload": payload, "ttl_ms": self.ttl.map(|ttl| ttl.0),
-        });
-        // Older nodes refuse the field, even if it is null.
-        if let Some((fields, fingerprint)) = body.as_object_mut().zip(self.fingerprint.as_ref()) {
-            fields.insert("fingerprint".to_owned(), json!(fingerprint));
-        }
-        Ok(body)
+            "payload": payload, "ttl_ms": self.ttl.map(|ttl| ttl.0), "fingerprint": self.fingerprint,
+        }))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reaches the members of a cluster, for commands that ask certain nodes.
 //!
 //! The endpoint relays such requests, because the members' own addresses may be unreachable from here.
-//! Those are the second choice: for older builds, and for an endpoint that is cut off.
+//! Those are the second choice, for an endpoint that is cut off.
 
 use std::time::Duration;
 
@@ -35,7 +35,6 @@ pub(super) fn exit_code_of(error: &anyhow::Error) -> u8 {
 pub(super) struct Endpoint {
     client: http::Client,
     pub(super) address: String,
-    relays: bool,
     pub(super) seen: ClusterStatus,
 }
 
@@ -69,12 +68,12 @@ impl Endpoint {
     /// None if the answer is not a status.
     pub(super) fn of(client: &http::Client, address: &str, status: &Answer) -> Option<Self> {
         let (client, address) = (client.for_member(None), address.to_owned());
-        Some(Self { client, address, relays: status.node.is_some(), seen: read(status)? })
+        Some(Self { client, address, seen: read(status)? })
     }
 
-    pub(super) fn relayed(&self, id: u64) -> Option<Route> {
+    pub(super) fn relayed(&self, id: u64) -> Route {
         let (client, address) = (self.client.for_member(Some(id)), self.address.clone());
-        self.relays.then_some(Route { client, address, id, is_relayed: true })
+        Route { client, address, id, is_relayed: true }
     }
 
     pub(super) fn direct(&self, id: u64, http: &str) -> Route {
@@ -89,7 +88,7 @@ impl Endpoint {
         http: &str,
         limit: Duration,
     ) -> Option<(Answer, Route)> {
-        for route in self.relayed(id).into_iter().chain([self.direct(id, http)]) {
+        for route in [self.relayed(id), self.direct(id, http)] {
             let asked = timeout(limit, get_status(&route.client, &route.address, limit)).await;
             // From here, the address may lead to another node or another cluster.
             if let Ok(Ok(answer)) = asked

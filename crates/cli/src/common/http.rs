@@ -28,7 +28,7 @@ const BODY_BYTES: usize = 16 * 1024 * 1024;
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) body: Bytes,
-    /// Who has answered, on a route that nodes relay. None from an older build, which relays nothing.
+    /// Who has answered, on a route that nodes relay.
     pub(crate) node: Option<u64>,
 }
 

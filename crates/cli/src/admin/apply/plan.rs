@@ -214,14 +214,10 @@ impl Plan {
 
 impl Credential {
     pub(super) fn request(&self, principal: &Principal, reinstate: bool, dry_run: bool) -> Request {
-        let mut body = json!({
+        let body = json!({
             "name": self.name, "role": self.role, "secret_sha256": principal.hex(),
-            "overlap_ms": self.overlap.0, "dry_run": dry_run,
+            "overlap_ms": self.overlap.0, "dry_run": dry_run, "reinstate": reinstate,
         });
-        // Older nodes refuse this field.
-        if reinstate && let Some(fields) = body.as_object_mut() {
-            fields.insert("reinstate".to_owned(), true.into());
-        }
         Request { method: Method::PUT, path: format!("/v1/credentials/{}", self.id), body }
     }
 }

@@ -14,7 +14,6 @@ use tenure_api::{ClusterStatus, Code, Member, MemberRole, SILENT_MS};
 
 use super::target::Target;
 use super::{SHOWN_BYTES, check, describe, warn_of_stale};
-use crate::admin::current::without_majority;
 use crate::admin::members::{Endpoint, Refused, Route, exit_code_of};
 use crate::common::access::Keys;
 use crate::common::http;
@@ -67,7 +66,7 @@ pub(super) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Tells the node that has written the backup. An older build does not wait for this.
+/// Tells the node that has written the backup.
 async fn confirm(route: &Route, headers: &HeaderMap) -> anyhow::Result<()> {
     let Some(clock_ms) = http::number(headers, CONFIRM_HEADER) else { return Ok(()) };
     let client = route.client.for_member(http::number(headers, NODE_HEADER));
@@ -117,15 +116,8 @@ async fn download(
     is_stale: bool,
     target: &mut Target,
 ) -> anyhow::Result<anyhow::Result<HeaderMap>> {
-    let Route { client, address, id, is_relayed } = route;
+    let Route { client, address, id, .. } = route;
     let node = format!("node {id} through {address}");
-    // A node of an earlier build would send its old state.
-    if !is_stale
-        && !is_relayed
-        && let Some(problem) = without_majority(client, address).await
-    {
-        return Ok(Err(Refused { node, problem }.into()));
-    }
     let (mut written, mut failed, mut progress) = (0, None, Progress::default());
     let mut take = |part: &[u8]| {
         let before = written / SHOWN_BYTES;
@@ -157,7 +149,7 @@ async fn download(
 async fn routes(given: &str, keys: &Keys, is_stale: bool) -> anyhow::Result<Vec<Route>> {
     let endpoint = Endpoint::ask(given, keys).await?;
     let members = if is_stale { Vec::new() } else { in_order(endpoint.by_leader().await) };
-    let relayed = members.iter().filter_map(|member| endpoint.relayed(member.id));
+    let relayed = members.iter().map(|member| endpoint.relayed(member.id));
     let direct = members.iter().map(|member| endpoint.direct(member.id, &member.http));
     // Among the nodes, the bytes need no detour.
     let is_inside = members.iter().any(|member| member.http == http::host_port(&endpoint.address));

@@ -44,7 +44,7 @@ pub(super) async fn run(nodes: &Nodes, format: Format, strict: bool) -> anyhow::
         if has_majority(&answer)
             && let Ok(again) =
                 same.request(address, Method::GET, CONFIRMED, None, LIMIT.min(limit)).await
-            && has_majority(&again)
+            && read(&again).is_some()
         {
             is_confirmed.set(true);
             return Ok(leaders_view::add(again, client, address, LIMIT).await);
@@ -58,7 +58,6 @@ pub(super) async fn run(nodes: &Nodes, format: Format, strict: bool) -> anyhow::
     }
 }
 
-/// Earlier builds ignore the parameter of [`CONFIRMED`], so its success is not enough.
 fn has_majority(answer: &Answer) -> bool {
     read(answer).is_some_and(|ClusterReport { status, .. }| {
         let (answering, all) = status::voters(&status);

@@ -9,11 +9,8 @@ type Sizes = BTreeMap<String, u64>;
 
 /// A note if the members have different values.
 pub(super) fn note(answers: &[(&Member, Measurements)]) -> Option<String> {
-    let answers = answers.iter().map(|(member, measured)| (member, &measured.max_result_size));
-    // An earlier release omits the value even if it is set, so only builds that report it count.
-    let reports = |build| answers.clone().any(|(it, sizes)| sizes.is_some() && it.version == build);
-    let known = answers.clone().filter(|(member, _)| reports(member.version.clone()));
-    difference(&Vec::from_iter(known.map(|(it, sizes)| (it.id, sizes.clone().unwrap_or_default()))))
+    let sizes = |measured: &Measurements| measured.max_result_size.clone().unwrap_or_default();
+    difference(&Vec::from_iter(answers.iter().map(|(it, measured)| (it.id, sizes(measured)))))
 }
 
 fn difference(nodes: &[(u64, Sizes)]) -> Option<String> {

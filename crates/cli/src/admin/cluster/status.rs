@@ -132,7 +132,7 @@ pub(super) fn voters(status: &ClusterStatus<PlacedMember>) -> (usize, usize) {
 }
 
 /// What an operator should look into: the leader's findings, and what else this node knows. There is no
-/// verdict without a leader, or from one of an earlier release.
+/// verdict without a leader.
 pub(super) fn warnings(
     status: &ClusterStatus<PlacedMember>,
     measured: &Measurements,

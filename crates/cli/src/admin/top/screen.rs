@@ -98,7 +98,7 @@ impl Seen {
                 member.region.as_ref().map(ToString::to_string).unwrap_or_default(),
                 member.version.as_ref().map(|it| harmless(&it.build)).unwrap_or_default(),
             ];
-            // A member with a hung disk still reports, and one of an older build never does.
+            // A member with a hung disk still reports.
             let report = members.get(&member.id);
             if member.silent_ms.map_or(report.is_none(), |ms| ms >= SILENT_MS) {
                 cells.push("silent".to_owned());

@@ -14,7 +14,7 @@ fn advice(code: Code) -> &'static str {
         Code::Forbidden => "Add the host name to `--hosts`. Cross-origin requests are not allowed",
         Code::PermissionDenied => "`verb` names the missing permission",
         Code::Absent => "It was never acquired, or was released, erased or has expired",
-        Code::NotFound => "Check the path; an older build may lack the route",
+        Code::NotFound => "Check the path",
         Code::MethodNotAllowed => "The `Allow` header lists the methods",
         Code::InProgress => {
             "Wait, or retry after `retry_after_ms`. With `expired: true`, [an operator must resolve the lease](../use/at-most-once.md)"
