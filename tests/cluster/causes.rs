@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenure_api::Refusal;
-use tenure_client::{CallError, Client, Config, Consistency, Obstacle, RefusalCause, Retry};
+use tenure_client::{CallError, Client, Config, Consistency, RefusalCause, Retry};
 use tenure_tests::{Cluster, End, Options, eventually, name, steady};
 
 async fn cluster(nodes: u64) -> Cluster {
@@ -38,10 +38,7 @@ async fn a_leader_without_a_quorum_says_so_also_through_a_follower_and_the_clien
     config.retry = Retry::new(config.timeout * 4, config.timeout * 4);
     let client = Client::new(config).unwrap();
     let error = client.get(&name("k"), Consistency::Linearizable).await.unwrap_err();
-    let is_as_released =
-        matches!(error, CallError::Unavailable { last: Obstacle::Refusal(Refusal::NoLeader) });
-    assert!(is_as_released, "{error:?}");
-    let error = client.with_causes().get(&name("k"), Consistency::Linearizable).await.unwrap_err();
+    assert_eq!(error.refusal(), Some(&Refusal::NoLeader), "{error:?}");
     assert_eq!(error.refusal_cause(), Some(RefusalCause::NoQuorum), "{error:?}");
     let message = std::error::Error::source(&error).unwrap().to_string();
     assert!(message.contains("a majority of the voters has not responded"), "{message}");

@@ -48,8 +48,7 @@ pub struct Measurements {
     /// Problems of this node that do not make the cluster degraded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Finding>,
-    /// The node's setting `max_result_size`: bytes by scope. None if it is not set, and from a node of
-    /// an earlier release.
+    /// The node's setting `max_result_size`: bytes by scope. None if it is not set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_result_size: Option<BTreeMap<String, u64>>,
 }

@@ -38,7 +38,7 @@ pub(crate) struct Connect {
 impl Connect {
     /// Fails if there is no endpoint, or if the CA or the credential cannot be read.
     pub(crate) fn client(&self) -> Result<Client, Invalid> {
-        Ok(Client::with_observer(self.config(&[])?, warn)?.with_causes())
+        Client::with_observer(self.config(&[])?, warn)
     }
 
     /// As [`Connect::client`], with its settings. Their files are read once: they may be pipes.

@@ -60,7 +60,6 @@ pub struct Client {
     _connections: Option<Arc<Connections>>,
     timeout: Duration,
     trace: Option<TraceParent>,
-    reports_causes: bool,
     /// Once this is set, calls send nothing more.
     has_left: Option<Arc<AtomicBool>>,
     /// Calls set this while one of their sends may have committed.
@@ -243,7 +242,6 @@ impl Client {
             _connections: Some(Arc::new(connections)),
             timeout,
             trace: None,
-            reports_causes: false,
             has_left: None,
             in_doubt: None,
             outage: None,
@@ -265,14 +263,6 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
-    }
-
-    /// Returns a clone of this client that distinguishes two failures: a leader that is unreachable
-    /// or gets no response from a majority ([`Obstacle::Leader`]), and a missing leader. By default
-    /// both are reported as [`Refusal::NoLeader`].
-    #[must_use]
-    pub fn with_causes(&self) -> Self {
-        Self { reports_causes: true, ..self.clone() }
     }
 
     /// Returns a clone of this client whose calls are part of a trace: the spans of the nodes
@@ -626,12 +616,7 @@ impl Client {
                 }
                 Err(Failure { end: None, obstacle, unknown, pause }) => {
                     unsettled |= unknown && repeat != Repeat::Read;
-                    match obstacle {
-                        Obstacle::Leader(_) if !self.reports_causes => {
-                            (Obstacle::Refusal(Refusal::NoLeader), pause)
-                        }
-                        obstacle => (obstacle, pause),
-                    }
+                    (obstacle, pause)
                 }
             };
             let is_overloaded = matches!(obstacle, Obstacle::Refusal(Refusal::Overloaded { .. }));

@@ -42,8 +42,7 @@ pub enum CallError {
 
 impl CallError {
     /// The detailed cause of the `overloaded` or `no_leader` response that ended the call, if the
-    /// node gave a cause. The cause of `no_leader` is reported only with
-    /// [`Client::with_causes`](crate::Client::with_causes).
+    /// node gave a cause.
     #[must_use]
     pub fn refusal_cause(&self) -> Option<Cause> {
         match self {
@@ -53,15 +52,14 @@ impl CallError {
         }
     }
 
-    /// The last refusal of a node, if that ended the call. `None` for [`Obstacle::Leader`]: use
-    /// [`CallError::refusal_cause`] then.
+    /// The last refusal of a node, if that ended the call. It is [`Refusal::NoLeader`] for
+    /// [`Obstacle::Leader`].
     #[must_use]
     pub fn refusal(&self) -> Option<&Refusal> {
         match self {
-            Self::Refused(refusal)
-            | Self::Unknown { last: Some(Obstacle::Refusal(refusal)), .. }
-            | Self::Unavailable { last: Obstacle::Refusal(refusal) } => Some(refusal),
-            Self::Unknown { .. } | Self::Unavailable { .. } => None,
+            Self::Refused(refusal) => Some(refusal),
+            Self::Unknown { last, .. } => last.as_ref()?.refusal(),
+            Self::Unavailable { last } => last.refusal(),
         }
     }
 
@@ -96,7 +94,7 @@ pub enum Obstacle {
     #[error("the node's response does not match the request")]
     WrongAnswer,
     /// A node refused the request because the cluster's leader is unreachable, or gets no response
-    /// from a majority. Only a client [with causes](crate::Client::with_causes) reports this.
+    /// from a majority.
     #[error("a node refused the request: {0}")]
     Leader(Cause),
 }
@@ -112,6 +110,14 @@ fn undialled(error: &DialError) -> &'static str {
 }
 
 impl Obstacle {
+    fn refusal(&self) -> Option<&Refusal> {
+        match self {
+            Self::Leader(_) => Some(&Refusal::NoLeader),
+            Self::Refusal(refusal) => Some(refusal),
+            _ => None,
+        }
+    }
+
     fn refusal_cause(&self) -> Option<Cause> {
         match self {
             Self::Leader(cause) => Some(*cause),

@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::Refusal;
 use tenure_state_machine::{Complete, Completion, LeaseLost, Payload, Release};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -466,12 +465,10 @@ impl EndingSender {
         }
     }
 
-    /// Returns how the lease has ended. On a cluster that cannot abandon, it is kept.
     async fn send(&self, ending: Ending) -> Result<Ending, CallError> {
         match ending {
             Ending::Release => self.release().await.map(|_| ending),
             Ending::Abandon => match self.client.abandon(self.command().await?).await {
-                Err(CallError::Refused(Refusal::VersionNotFinalized { .. })) => Ok(Ending::Keep),
                 Ok((AbandonOutcome::LeaseLost(lost), _)) => {
                     self.refused(&lost);
                     Ok(ending)
@@ -504,10 +501,11 @@ impl EndingSender {
     /// Goes on after a call without an answer, whatever its time limit was. [`Client::close`] does not
     /// wait for this: at worst the lease runs out.
     fn retry(&self, ending: Ending, error: &CallError) {
-        debug!(record = %self.held.name, %error, "the lease is not ended yet");
-        if matches!(error, CallError::Refused(_)) {
+        if let CallError::Refused(refusal) = error {
+            warn!(record = %self.held.name, %refusal, "the lease was not ended, and will expire");
             return;
         }
+        debug!(record = %self.held.name, %error, "the lease is not ended yet");
         let client = self.client.behind().with_timeout(self.held.terms.lease);
         let runtime = client.shared.lease_manager.runtime(&Handle::current());
         let sender = Self { client, ..self.clone() };

@@ -89,7 +89,7 @@ impl Withdrawal {
             (shared.background.withdrawal(), shared.lease_manager.runtime(callers));
         runtime.spawn(async move {
             let expired_at = Instant::now() + self.lifetime;
-            // After a refusal, as by an older cluster, the lease expires.
+            // After a refusal, the lease expires.
             if self.send(Some(ticket)).await {
                 // A delayed request may arrive after the withdrawal. `close` does not wait for this.
                 let repeat = Self { client: self.client.dormant(), ..self };
