@@ -212,18 +212,12 @@ impl Response {
     /// The response to a batch. It contains the response of each command, in order.
     #[must_use]
     pub fn batch(results: &[Result<Decided, Refusal>]) -> Self {
-        Self::sparse_batch(results.iter().map(Some))
+        Self::sparse_batch(results.iter().map(Some), &[])
     }
 
     /// As [`Response::batch`], with `null` for each command that has no result.
     #[must_use]
     pub fn sparse_batch<'r>(
-        results: impl ExactSizeIterator<Item = Option<&'r Result<Decided, Refusal>>>,
-    ) -> Self {
-        Self::sparse_batch_with(results, &[])
-    }
-
-    fn sparse_batch_with<'r>(
         results: impl ExactSizeIterator<Item = Option<&'r Result<Decided, Refusal>>>,
         details: &[Detail],
     ) -> Self {
@@ -258,13 +252,7 @@ impl Response {
     /// The response to a batch of which only the valid commands have run. `invalid` has an item for
     /// each command of the request.
     #[must_use]
-    pub fn partial_batch(invalid: Vec<Option<Refusal>>, reply: Reply) -> Self {
-        Self::partial_batch_with(invalid, reply, Vec::new())
-    }
-
-    /// As [`Response::partial_batch`], with the details of the reply.
-    #[must_use]
-    pub fn partial_batch_with(
+    pub fn partial_batch(
         invalid: Vec<Option<Refusal>>,
         reply: Reply,
         details: Vec<Detail>,
@@ -274,7 +262,7 @@ impl Response {
         let mut decided = decided.into_iter();
         let mut next = || decided.next().unwrap_or(Err(Refusal::OutcomeUnknown));
         let results = invalid.into_iter().map(|invalid| invalid.map_or_else(&mut next, Err));
-        Self::sparse_batch_with(results.collect::<Vec<_>>().iter().map(Some), &details)
+        Self::sparse_batch(results.collect::<Vec<_>>().iter().map(Some), &details)
     }
 
     /// As [`Response::reply`], with the details of the reply to a single command.

@@ -189,10 +189,7 @@ pub use state::entries::{AppliedEntry, EntryObserver};
 pub use state::names::Names;
 pub use state::{Chunk, Page, Raft, Receiver, Snapshot, StateStats, StateStore};
 pub use successors::Successors;
-pub use survivor::{
-    NewestStamp, RecoverError, Survey, finish_recovery, recover, recover_checked, survey,
-    survey_with_stamp,
-};
+pub use survivor::{NewestStamp, RecoverError, Survey, finish_recovery, recover, survey};
 pub use types::{
     Applied, AppliedAnswers, LogEntry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig,
     Vote,

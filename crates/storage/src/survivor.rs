@@ -43,11 +43,12 @@ pub struct Survey {
     /// Clock and last token, as of the state. The cluster version also counts the log's entries, because
     /// an older build refuses them.
     pub counters: Counters,
+    /// The time of the newest entry.
+    pub newest: NewestStamp,
 }
 
 /// The cluster time of the newest entry in a data directory, and what relates it to a date.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NewestStamp {
     /// The term of the entry. None if only the state is left of it.
     pub term: Option<u64>,
@@ -82,14 +83,6 @@ pub enum RecoverError {
 /// # Errors
 /// [`OpenError`] if the directory is in use, empty or damaged.
 pub fn survey(disk: &Disk, dir: &Path) -> Result<Survey, OpenError> {
-    survey_with_stamp(disk, dir).map(|(survey, _)| survey)
-}
-
-/// Returns the [`survey`] of a data directory, and the time of its newest entry.
-///
-/// # Errors
-/// [`OpenError`] if the directory is in use, empty or damaged.
-pub fn survey_with_stamp(disk: &Disk, dir: &Path) -> Result<(Survey, NewestStamp), OpenError> {
     let files = disk.files();
     let unusable = |source| OpenError::Unusable { dir: dir.to_owned(), source };
     check_not_interrupted(&*files, dir)?;
@@ -113,7 +106,7 @@ pub fn survey_with_stamp(disk: &Disk, dir: &Path) -> Result<(Survey, NewestStamp
     };
     let mut counters = meta.counters;
     counters.version = counters.version.max(required_version(&*log).map_err(unusable)?);
-    let survey = Survey {
+    Ok(Survey {
         identity,
         lost_id: read_lost_id(&*log).map_err(unusable)?,
         incarnation: meta.founding.map(|founding| founding.incarnation),
@@ -122,29 +115,17 @@ pub fn survey_with_stamp(disk: &Disk, dir: &Path) -> Result<(Survey, NewestStamp
         vote,
         members: backup::members(membership.as_ref().unwrap_or(&meta.membership)),
         counters,
-    };
-    Ok((survey, newest))
+        newest,
+    })
 }
 
 /// Makes a new cluster of one node from the data directory `dir`. Applies its whole log first, also
 /// entries that may never have been committed. Returns how the new cluster has begun, and the path
-/// under which the old directory is kept. Blocks.
+/// under which the old directory is kept. Blocks, and gives up as soon as `check` fails.
 ///
 /// # Errors
 /// [`RecoverError`]. Then `dir` is as it was.
 pub async fn recover(
-    disk: &Disk,
-    dir: &Path,
-    begin: &Begin,
-) -> Result<(Begun, PathBuf), RecoverError> {
-    recover_checked(disk, dir, begin, || Ok(())).await
-}
-
-/// As [`recover`], which gives up as soon as `check` fails.
-///
-/// # Errors
-/// The errors of [`recover`], and that of `check`.
-pub async fn recover_checked(
     disk: &Disk,
     dir: &Path,
     begin: &Begin,
@@ -209,7 +190,7 @@ fn succeed(
     std::thread::scope(|scope| {
         let saved = scope.spawn(move || {
             let mut write = |part: Vec<u8>| check().and_then(|()| writer.write_all(&part));
-            storage.state.save_backup(snapshot, cluster, &mut write)
+            storage.state.save_backup(snapshot, cluster, false, &mut write)
         });
         let begun = Reader::new(reader)
             .map_err(BeginError::from)

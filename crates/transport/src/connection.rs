@@ -10,13 +10,12 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use tenure_api::TraceParent;
 use tenure_api::extension::Detail;
-use tenure_api::frame::{Ask, Position, REQUEST_BYTES, ServerFrame};
+use tenure_api::frame::{Ask, REQUEST_BYTES, ServerFrame};
 use tenure_api::handshake::{Build, Hello, Secret};
 use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Incarnation};
-use tokio::sync::{SemaphorePermit, oneshot};
+use tokio::sync::SemaphorePermit;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
@@ -168,65 +167,14 @@ impl Connection {
         forwarded: bool,
     ) -> Result<ServerFrame, ConnectionError> {
         let sender = if forwarded { Sender::Forwarded } else { Sender::Own };
-        self.call_as(sender, None, ask, budget).await
-    }
-
-    /// As [`Connection::call`], on behalf of `sender`, and as part of a trace. A node of an older
-    /// build gets the request without the trace.
-    pub async fn call_as(
-        &self,
-        sender: Sender,
-        trace: Option<TraceParent>,
-        ask: Ask,
-        budget: impl Into<Budget>,
-    ) -> Result<ServerFrame, ConnectionError> {
-        self.call_offered(sender, trace, ask, budget, None).await
-    }
-
-    /// As [`Connection::call_as`]. `offered` gets the [`Offer`](tenure_api::frame::Offer) for the
-    /// request, if the node makes one.
-    pub async fn call_offered(
-        &self,
-        sender: Sender,
-        trace: Option<TraceParent>,
-        ask: Ask,
-        budget: impl Into<Budget>,
-        offered: Option<oneshot::Sender<Position>>,
-    ) -> Result<ServerFrame, ConnectionError> {
-        let envelope = Envelope { trace, offered, ..sender.into() };
-        self.call_with(envelope, ask, budget).await.map(|(frame, _)| frame)
-    }
-
-    /// As [`Connection::call`], with everything that can be sent with a request. Also returns the
-    /// details of the response.
-    ///
-    /// # Errors
-    /// The errors of [`Connection::call`].
-    pub async fn call_with(
-        &self,
-        envelope: Envelope,
-        ask: Ask,
-        budget: impl Into<Budget>,
-    ) -> Result<(ServerFrame, Vec<Detail>), ConnectionError> {
-        let made = self.exchange(places(&ask), || Some(ask), budget, envelope, None).await?;
+        let made = self.exchange(places(&ask), || Some(ask), budget, sender.into(), None).await?;
         // `make` always gives a request here, so there is an answer.
-        made.ok_or(ConnectionError::NotSent(NotSent::Full))
+        made.map(|(frame, _)| frame).ok_or(ConnectionError::NotSent(NotSent::Full))
     }
 
-    /// As [`Connection::call`], but `make` builds the request only when there is a place for it,
-    /// right before it is sent. If `make` returns `None`, nothing is sent.
-    pub async fn call_late(
-        &self,
-        places: u32,
-        make: impl FnOnce() -> Option<Ask>,
-        budget: impl Into<Budget>,
-    ) -> Result<Option<ServerFrame>, ConnectionError> {
-        let made = self.exchange(places, make, budget, Sender::Own.into(), None).await?;
-        Ok(made.map(|(frame, _)| frame))
-    }
-
-    /// As [`Connection::call_late`] and [`Connection::call_with`] together. A [`Watch`] may end the
-    /// call before its budget is over.
+    /// As [`Connection::call`], with an [`Envelope`] for the request and the details of the response.
+    /// `make` builds the request right before it is sent, when there are `places` for it. If `make`
+    /// returns `None`, nothing is sent. A [`Watch`] may end the call before its budget is over.
     ///
     /// # Errors
     /// The errors of [`Connection::call`].

@@ -50,9 +50,7 @@ pub struct Socket {
 pub struct ReadHalf(Box<dyn AsyncRead + Send + Sync + Unpin>);
 
 /// The writing half of a connection.
-pub struct WriteHalf(Writer);
-
-struct Writer {
+pub struct WriteHalf {
     stream: Box<dyn AsyncWrite + Send + Sync + Unpin>,
     segment_bytes: usize,
     /// Only the TCP connections that this side has dialled have one.
@@ -66,11 +64,11 @@ impl WriteHalf {
     /// The payload of a full packet in bytes: TCP's maximum segment size when the connection began.
     #[must_use]
     pub fn segment_bytes(&self) -> usize {
-        self.0.segment_bytes
+        self.segment_bytes
     }
 
     pub(crate) fn reset(&self) -> Option<Reset> {
-        self.0.reset.clone()
+        self.reset.clone()
     }
 }
 
@@ -80,18 +78,18 @@ impl Socket {
         read: impl AsyncRead + Send + Sync + Unpin + 'static,
         write: impl AsyncWrite + Send + Sync + Unpin + 'static,
     ) -> Self {
-        let writer =
-            Writer { stream: Box::new(write), segment_bytes: DEFAULT_SEGMENT, reset: None };
-        Self { read: ReadHalf(Box::new(read)), write: WriteHalf(writer) }
+        let write =
+            WriteHalf { stream: Box::new(write), segment_bytes: DEFAULT_SEGMENT, reset: None };
+        Self { read: ReadHalf(Box::new(read)), write }
     }
 
     pub(crate) fn with_segment(mut self, bytes: usize) -> Self {
-        self.write.0.segment_bytes = bytes;
+        self.write.segment_bytes = bytes;
         self
     }
 
     pub(crate) fn with_reset(mut self, reset: Option<Reset>) -> Self {
-        self.write.0.reset = reset;
+        self.write.reset = reset;
         self
     }
 }
@@ -153,7 +151,7 @@ impl AsyncWrite for WriteHalf {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0.stream).poll_write(context, bytes)
+        Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -161,19 +159,19 @@ impl AsyncWrite for WriteHalf {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0.stream).poll_write_vectored(context, slices)
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.stream.is_write_vectored()
+        self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0.stream).poll_flush(context)
+        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0.stream).poll_shutdown(context)
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 

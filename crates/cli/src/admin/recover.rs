@@ -11,9 +11,7 @@ use serde_json::json;
 use tenure_state_machine::Incarnation;
 use tenure_storage::backup::MemberSaved;
 use tenure_storage::encoded::LogId;
-use tenure_storage::{
-    Disk, Member, NewestStamp, Survey, finish_recovery, recover_checked, survey_with_stamp,
-};
+use tenure_storage::{Disk, Member, Survey, finish_recovery, recover, survey};
 
 use super::restore::{Beginning, USAGE, report};
 use super::running_voters;
@@ -97,8 +95,8 @@ impl Args {
         match (self.action, self.recovery.zip(self.beginning)) {
             (Some(Action::Inspect { data_dir }), _) => {
                 let _owner = KeepOwner::of_lock(&data_dir);
-                let (survey, newest) = survey_with_stamp(&Disk::real(), &data_dir)?;
-                output::object(format, &describe(&survey, &newest))?;
+                let survey = survey(&Disk::real(), &data_dir)?;
+                output::object(format, &describe(&survey))?;
                 if survey.applied != survey.last {
                     say(format_args!(
                         "The clock, the last token and the cluster version are as of `applied`. The log \
@@ -117,9 +115,9 @@ fn text_of(id: LogId) -> String {
     format!("{}-{}", id.term, id.index)
 }
 
-fn describe(survey: &Survey, newest: &NewestStamp) -> String {
-    let date =
-        tenure_network::date_of(newest).and_then(|ms| Timestamp::from_second(ms / 1000).ok());
+fn describe(survey: &Survey) -> String {
+    let date = tenure_network::date_of(&survey.newest)
+        .and_then(|ms| Timestamp::from_second(ms / 1000).ok());
     let described = json!({
         "id": survey.identity.node_id,
         "cluster_id": survey.identity.cluster_id,
@@ -139,7 +137,7 @@ fn describe(survey: &Survey, newest: &NewestStamp) -> String {
 impl Recovery {
     async fn run(self, beginning: &Beginning, format: Format) -> anyhow::Result<ExitCode> {
         let _lock_owner = KeepOwner::of_lock(&self.data_dir);
-        let (survey, newest) = survey_with_stamp(&Disk::real(), &self.data_dir)?;
+        let survey = survey(&Disk::real(), &self.data_dir)?;
         let dir = self.data_dir.canonicalize();
         let dir = dir.with_context(|| self.data_dir.display().to_string())?;
         let id = survey.identity.node_id;
@@ -155,7 +153,7 @@ impl Recovery {
                 "The recovery is already done: node {id} is the only member, as incarnation \
                  {incarnation}. Nothing was changed. Start the node."
             ));
-            output::object(format, &describe(&survey, &newest))?;
+            output::object(format, &describe(&survey))?;
             return Ok(ExitCode::SUCCESS);
         }
         let this = survey.members.iter().find(|member| member.id == id);
@@ -190,7 +188,7 @@ impl Recovery {
         let begin = beginning.of(id, member);
         let _deferral = interrupt::defer()?;
         let owner = KeepOwner::of(&dir);
-        let (begun, kept) = recover_checked(&Disk::real(), &dir, &begin, interrupt::check).await?;
+        let (begun, kept) = recover(&Disk::real(), &dir, &begin, interrupt::check).await?;
         owner.into_iter().for_each(KeepOwner::hand_over_all);
         say(format_args!("The old data directory is kept as {}.", kept.display()));
         report(format, &dir, &begin, &begun, &survey.members, None)?;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tenure_api::frame::{Ask, Consistency, Reply};
 use tenure_api::{View, ViewState};
 use tenure_state_machine::{Acquire, Replay};
-use tenure_transport::{Budget, Connection, Sender};
+use tenure_transport::Connection;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -250,8 +250,7 @@ impl Home {
         };
         let node = node.filter(|node| self.route.connector.is_current(node))?;
         let ask = Ask::Get { name: acquire.name.clone(), consistency };
-        let answer =
-            node.call_as(Sender::Own, None, ask, Budget { silence: limit, whole: limit }).await;
+        let answer = node.call(ask, limit, false).await;
         let Ok(Ok(Reply::Record { view, .. })) = answer.map(|frame| frame.reply) else {
             self.state.lock().left = None;
             return None;

@@ -117,9 +117,8 @@ impl Backups {
                 let runtime = Handle::current();
                 let cluster = (identity.cluster_id.as_str(), identity.node_id);
                 let mut send = paced_sink(state, &to, &runtime);
-                let clock_ms = at_low_priority(|| {
-                    state.save_marked_backup(&snapshot, cluster, is_stale, &mut send)
-                })?;
+                let clock_ms =
+                    at_low_priority(|| state.save_backup(&snapshot, cluster, is_stale, &mut send))?;
                 // The alert on the age must not end for a backup that may lack anything.
                 if is_stale || awaits_confirmation { Ok(()) } else { newest.raise(&log, clock_ms) }
             });

@@ -16,7 +16,7 @@ use tenure_api::extension::{Detail, Extension, cause_of};
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::handshake::{self, Hello, Role};
 use tenure_api::{Cause, NodeAddress};
-use tenure_transport::{Connection, Envelope, Sender};
+use tenure_transport::{Connection, Envelope, Sender, places};
 use tokio::time::{Instant, timeout_at};
 
 use self::lane::{Lane, Link};
@@ -145,7 +145,8 @@ impl Forwarder {
         envelope.trace = origin.span.map(|span| span.own);
         envelope.is_droppable = only_acquires(&ask, extension.as_ref());
         (envelope.extension, envelope.offered) = (extension, offered);
-        let mut written = pin!(connection.call_with(envelope, ask, budget));
+        let mut written =
+            pin!(connection.exchange(places(&ask), || Some(ask), budget, envelope, None));
         let mut turn = Some(turn);
         // The first poll puts the request into the connection's buffer.
         let call = poll_fn(|context| {
@@ -163,7 +164,7 @@ impl Forwarder {
             },
         };
         match answered {
-            Ok((frame, its_details)) => {
+            Ok(Some((frame, its_details))) => {
                 match cause_of(&its_details) {
                     Some(cause) => self.note(leader, cause),
                     None => *details.lock() = its_details,
@@ -171,7 +172,7 @@ impl Forwarder {
                 frame.reply.map_err(Undecided::from)
             }
             Err(error) if error.is_sent() => Err(Undecided::Unknown),
-            Err(_) => Err(Undecided::NotProposed),
+            Ok(None) | Err(_) => Err(Undecided::NotProposed),
         }
     }
 

@@ -14,26 +14,12 @@ use crate::types::StoredMembership;
 impl StateStore {
     /// Writes a backup of the state in `snapshot` to `sink`, in parts of about 1 MiB. Blocks.
     /// Apply goes on meanwhile, and so may later snapshots. Returns the cluster clock in the
-    /// backup, in milliseconds.
+    /// backup, in milliseconds. `is_stale` marks a state that no majority has confirmed to be current.
     ///
     /// # Errors
     /// Those of `sink`; or if the disk fails, or the snapshot is damaged. Then the backup has no
     /// valid end.
     pub fn save_backup(
-        &self,
-        snapshot: &Snapshot,
-        origin: (&str, u64),
-        sink: Sink<'_>,
-    ) -> io::Result<u64> {
-        self.save_marked_backup(snapshot, origin, false, sink)
-    }
-
-    /// As [`StateStore::save_backup`]. `is_stale` marks a state that no majority has confirmed to be
-    /// current.
-    ///
-    /// # Errors
-    /// The errors of [`StateStore::save_backup`].
-    pub fn save_marked_backup(
         &self,
         snapshot: &Snapshot,
         (cluster_id, node_id): (&str, u64),

@@ -32,18 +32,12 @@ impl Disk {
     #[cfg(feature = "rocksdb")]
     #[must_use]
     pub fn real() -> Self {
-        Self::real_with(OPEN_FILES)
+        Self::real_within(OPEN_FILES, Budget::default().0)
     }
 
-    /// Like [`Disk::real`], with about this many files open at once. The smallest useful number is
-    /// 80. Further files are closed, and opened again when they are read.
-    #[cfg(feature = "rocksdb")]
-    #[must_use]
-    pub fn real_with(open_files: usize) -> Self {
-        Self::real_within(open_files, Budget::default().0)
-    }
-
-    /// Like [`Disk::real_with`], with this much memory for all caches, filters and memtables.
+    /// Like [`Disk::real`], with this much memory for all caches, filters and memtables, and about this
+    /// many files open at once. The smallest useful number is 80. Further files are closed, and opened
+    /// again when they are read.
     #[cfg(feature = "rocksdb")]
     #[must_use]
     pub fn real_within(open_files: usize, memory_bytes: usize) -> Self {

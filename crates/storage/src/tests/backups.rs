@@ -36,7 +36,7 @@ async fn saved(node: &Node) -> Vec<u8> {
     let mut file = Vec::new();
     let snapshot = node.build().await.unwrap();
     let mut sink = |part: Vec<u8>| file.write_all(&part);
-    node.storage.state.save_backup(&snapshot, ("test", 1), &mut sink).unwrap();
+    node.storage.state.save_backup(&snapshot, ("test", 1), false, &mut sink).unwrap();
     file
 }
 
@@ -256,7 +256,8 @@ async fn a_survivor_goes_on_with_its_whole_log() {
     assert_eq!(seen.last.map(|last| last.index), Some(299));
     assert_eq!(seen.identity.node_id, 1);
 
-    let (begun, kept) = recover(&disk, &dir, &Begin { node_id: 1, ..begin() }).await.unwrap();
+    let (begun, kept) =
+        recover(&disk, &dir, &Begin { node_id: 1, ..begin() }, || Ok(())).await.unwrap();
     let node = Node::open_at(&disk, &dir).unwrap();
     node.start().await.unwrap();
     let built = node.build().await.unwrap();
@@ -273,7 +274,7 @@ async fn a_recovery_that_ended_between_its_renames_leaves_no_empty_node() {
     let (dir, scratch) = (temporary.path().join("1"), temporary.path().join("1.recovering"));
     Node::open_at(&disk, &dir).unwrap().append(entries(3)).await.unwrap();
     let begin = Begin { node_id: 1, ..begin() };
-    let (_, kept) = recover(&disk, &dir, &begin).await.unwrap();
+    let (_, kept) = recover(&disk, &dir, &begin, || Ok(())).await.unwrap();
     fs::create_dir(&scratch).unwrap();
     fs::rename(&dir, scratch.join("new")).unwrap();
     let [link, second] = ["link", "second"].map(|name| temporary.path().join(name));
@@ -292,7 +293,7 @@ async fn a_recovery_that_ended_between_its_renames_leaves_no_empty_node() {
 
     // What the error advises.
     fs::rename(kept, &dir).unwrap();
-    recover(&disk, &link, &begin).await.unwrap();
+    recover(&disk, &link, &begin, || Ok(())).await.unwrap();
     assert!(link.is_symlink());
     open(&disk, &dir, 1, None).unwrap();
 }

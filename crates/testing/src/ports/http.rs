@@ -184,7 +184,7 @@ impl Port {
                 Ok(reply @ Reply::Batch(_)) => {
                     let commands = body::batch(&body, new_attempt).unwrap_or_default();
                     let invalid = commands.into_iter().map(Result::err).collect();
-                    to_http(ApiResponse::partial_batch(invalid, reply))
+                    to_http(ApiResponse::partial_batch(invalid, reply, Vec::new()))
                 }
                 Ok(reply) => to_http(ApiResponse::reply(&reply, "")),
                 Err(refusal) if is_erase => to_http(ApiResponse::refused_erase(&refusal)),

@@ -16,7 +16,7 @@ use tenure_api::handshake::{Hello, Role};
 use tenure_checkers::floors::Seen;
 use tenure_client::{Client, LeaseHandle, LockError, new_acquire};
 use tenure_state_machine::{Acquire, Answer, Command, Complete, Extend, Name, Token};
-use tenure_transport::{Connection, DialTimeouts, Envelope, Memory, Sender};
+use tenure_transport::{Connection, DialTimeouts, Envelope, Memory, Sender, places};
 use tokio::time::{sleep, timeout};
 
 use crate::clock::ClientClock;
@@ -85,7 +85,9 @@ impl Users {
             Connection::dial(&*self.ports, &address, hello, DialTimeouts::default()).await;
         let mut envelope = Envelope::from(Sender::Own);
         envelope.extension = extension;
-        let (frame, _) = dialled.ok()?.call_with(envelope, ask, ms(70_000)).await.ok()?;
+        let connection = dialled.ok()?;
+        let asked = connection.exchange(places(&ask), || Some(ask), ms(70_000), envelope, None);
+        let (frame, _) = asked.await.ok()??;
         if let Ok(Reply::Answer(decided)) = frame.reply { Some(decided.answer) } else { None }
     }
 

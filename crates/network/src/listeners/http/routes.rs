@@ -402,7 +402,7 @@ async fn batch(State(app): Shared, origin: Origin, request: Request) -> AxumResp
             }
         };
         let details = std::mem::take(&mut answered.details);
-        encode(&app, answered, |reply| Response::partial_batch_with(invalid, reply, details)).await
+        encode(&app, answered, |reply| Response::partial_batch(invalid, reply, details)).await
     };
     answer(answered.await)
 }

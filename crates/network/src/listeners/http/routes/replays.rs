@@ -32,7 +32,7 @@ pub(super) async fn find(State(app): Shared, origin: Origin, body: Body) -> Axum
         for (result, known) in results.iter_mut().filter(|result| result.is_none()).zip(known) {
             *result = known;
         }
-        let encode = move || Response::sparse_batch(results.iter().map(Option::as_ref));
+        let encode = move || Response::sparse_batch(results.iter().map(Option::as_ref), &[]);
         Ok(EncodedResponse { response: app.router.encode(weight, encode).await?, reservations })
     };
     answer(answered.await)
