@@ -140,7 +140,6 @@ const LAYERS: [(&str, &[&str]); 3] = [
     (
         "network",
         &[
-            "build_name",
             "clock",
             "error",
             "participation",

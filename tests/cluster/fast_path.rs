@@ -3,7 +3,6 @@
 
 use serde_json::{Value, json};
 use tenure_api::{Response, body};
-use tenure_network::Policy;
 use tenure_state_machine::Command;
 use tenure_state_machine::access::ScopePattern;
 use tenure_tests::{Cluster, NoAnswer, Options};
@@ -57,11 +56,10 @@ fn normalize(response: &mut Value) {
 
 /// Runs the script on a new cluster. Returns each response with its audit events.
 async fn run(role: &str, is_native: bool) -> Vec<(Value, Vec<String>)> {
-    let mut policy = Policy::default();
-    policy.max_result_sizes = [(ScopePattern::Exact("test".to_owned()), 4096)].into();
+    let sizes = [(ScopePattern::Exact("test".to_owned()), 4096)].into();
     // 100 ms after the last log entry, an acquire of a held record takes a log entry instead of a read.
     let options = Options { nodes: 1, secured: true, ..Options::default() }.with_manual_clocks();
-    let cluster = Cluster::start_with_policy(options, policy).await;
+    let cluster = Cluster::start_with(options.with(|it| it.max_result_sizes = sizes)).await;
     let (_, credential) = create(&cluster, json!({"role": role})).await;
     let access = access(&cluster, Some(&credential));
     let native = cluster.caller_with(1, access.as_ref()).await.unwrap();

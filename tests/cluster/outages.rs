@@ -9,7 +9,6 @@ use openraft::async_runtime::WatchReceiver as _;
 use serde_json::{Value, json};
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Reply};
-use tenure_network::Policy;
 use tenure_state_machine::{Acquire, Answer, Command, Complete, Extend, Token, Via};
 use tenure_tests::{
     Cluster, End, NoAnswer, Options, acquire, complete, eventually, name, token_of,
@@ -22,9 +21,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// With the election timeout of the tests, cluster time stops a second after the last entry.
 pub(crate) async fn ticking(options: Options) -> Cluster {
-    let mut policy = Policy::default();
-    policy.idle_tick = SECOND / 2;
-    let mut cluster = Cluster::start_with_policy(options.with_manual_clocks(), policy).await;
+    let options = options.with_manual_clocks().with(|config| config.idle_tick = SECOND / 2);
+    let mut cluster = Cluster::start_with(options).await;
     cluster.keep_leader().await;
     cluster
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenure_client::{Client, Config, Event, NotKept};
-use tenure_network::Policy;
 use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::{Answer, Command, Complete};
 use tenure_tests::{Cluster, Http, Options, eventually, name, payload, token_of};
@@ -16,14 +15,13 @@ const LIMIT: usize = 4096;
 
 /// Scopes that begin with `te` are limited, and two of them have a higher limit.
 async fn cluster(options: Options) -> Cluster {
-    let mut policy = Policy::default();
-    policy.max_result_sizes = [
+    let sizes = [
         (ScopePattern::Prefix("te".to_owned()), 4096),
         (ScopePattern::Prefix("team".to_owned()), 8192),
         (ScopePattern::Exact("te".to_owned()), 8192),
-    ]
-    .into();
-    let mut cluster = Cluster::start_with_policy(options, policy).await;
+    ];
+    let options = options.with(|config| config.max_result_sizes = sizes.into());
+    let mut cluster = Cluster::start_with(options).await;
     cluster.keep_leader().await;
     cluster
 }

@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use tenure_network::{Config, JoinMode, Node, Policy, Setup};
+use tenure_network::{Config, JoinMode, Node, Profile, Setup};
 use tenure_state_machine::{ClusterVersion, Incarnation, Versions};
 use tenure_storage::{
     Disk, LogStore, Member, SimulatedDisk, StateStore, StoredMembership, open_as,
@@ -41,7 +41,7 @@ const SLOW_DISK_MAX_US: u64 = 300_000;
 pub(crate) const IDLE_TICK: Duration = Duration::from_secs(2);
 /// Whether the nodes of this run have idle ticks, so that cluster time stops in an outage.
 pub(crate) static HAS_IDLE_TICKS: AtomicBool = AtomicBool::new(false);
-/// Whether the nodes of this run replace a silent leader in `lan`, as `tenure server` does.
+/// Whether the nodes of this run have the default timeout for a silent leader.
 pub(crate) static SUSPECTS_SILENCE: AtomicBool = AtomicBool::new(false);
 
 /// How often a node publishes what it knows of cluster time.
@@ -57,9 +57,8 @@ pub(crate) struct Machine {
     speed: f64,
     /// When its clocks stand still.
     pub(crate) stops: Stops,
-    config: Config,
     /// For the next start.
-    pub(crate) policy: Mutex<Policy>,
+    pub(crate) config: Mutex<Config>,
     /// Whether the node has memory for caches. None if each start draws that.
     pub(crate) has_caches: Mutex<Option<bool>>,
     /// Added to each operation on the disk.
@@ -132,12 +131,20 @@ impl Machine {
         mode: JoinMode,
         max_version: ClusterVersion,
     ) -> Self {
-        let mut policy = Policy::default();
-        policy.suspect_silence_in_lan = SUSPECTS_SILENCE.load(Ordering::Relaxed);
-        policy.suspect_silence_across_regions = policy.suspect_silence_in_lan;
+        let mut config = Config {
+            address: member(id),
+            region: config.region.clone().or_else(|| region_name(region(id)).parse().ok()),
+            ..config.clone()
+        };
+        if !SUSPECTS_SILENCE.load(Ordering::Relaxed) {
+            // As after a false alarm.
+            let is_wan = config.profile == Profile::Wan;
+            config.silent_leader_timeout =
+                Some(if is_wan { config.election_max } else { Duration::ZERO });
+        }
         if HAS_IDLE_TICKS.load(Ordering::Relaxed) {
             // Runs with short timeouts have short faults, too.
-            policy.idle_tick = IDLE_TICK.min(config.election_max * 2);
+            config.idle_tick = IDLE_TICK.min(config.election_max * 2);
         }
         Self {
             id,
@@ -145,12 +152,7 @@ impl Machine {
             mode: Mutex::new(mode),
             speed,
             stops: Stops::default(),
-            config: Config {
-                address: member(id),
-                region: config.region.clone().or_else(|| region_name(region(id)).parse().ok()),
-                ..config.clone()
-            },
-            policy: Mutex::new(policy),
+            config: Mutex::new(config),
             has_caches: Mutex::default(),
             disk_delay: Arc::default(),
             table_delay: Arc::default(),
@@ -167,7 +169,7 @@ impl Machine {
 
     /// Gives the machine the addresses of another id.
     pub(crate) fn at_address_of(mut self, id: u64) -> Self {
-        self.config.address = member(id);
+        self.config.get_mut().address = member(id);
         self
     }
 
@@ -303,7 +305,7 @@ impl Machine {
         let setup = Setup {
             storage,
             disk: (disk, dir),
-            config: self.config.clone(),
+            config: self.config.lock().clone(),
             clock: Arc::new(DriftingClock::new(self.id, self.speed, &self.stops)),
             net,
             rpc,
@@ -314,10 +316,9 @@ impl Machine {
             tracing: None,
             security: Default::default(),
         };
-        let policy = self.policy.lock().clone();
         let started = tokio::select! {
             biased;
-            started = Node::start_with(setup, policy) => started,
+            started = Node::start(setup) => started,
             why = fail.raised() => return Err(why),
             () = self.stop.notified() => {
                 self.hide();

@@ -43,7 +43,6 @@ mod server;
 mod version;
 
 fn main() -> ExitCode {
-    tenure_network::set_build_name(version::BUILD);
     let cli = match commands::Cli::read() {
         Ok(cli) => cli,
         Err(error) => return refuse(&error),

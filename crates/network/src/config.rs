@@ -116,6 +116,34 @@ pub struct Config {
     pub slow: Duration,
     /// Whether the node keeps a history of its cluster. It then calls each member once a second.
     pub history: bool,
+    /// The build that the node reports in its status, its metrics and its handshakes.
+    pub build: &'static str,
+    /// As the leader, it promotes healthy learners until there are this many voters. Only learners
+    /// that have this setting themselves are promoted.
+    pub voters: Option<NonZeroU32>,
+    /// As the leader of a new cluster, it grants no lease until the cluster has all its `voters`.
+    pub wait_for_voters: bool,
+    /// RPC addresses at which it looks for a split while the cluster has fewer than `voters`.
+    pub expected_peers: Vec<String>,
+    /// As the leader, it commits an empty entry after this time without another one, so that a restart
+    /// loses no more cluster time than that. Zero, the default, keeps the log of an idle cluster still.
+    pub idle_tick: Duration,
+    /// Lets leases and TTLs expire while nothing can commit. Otherwise cluster time runs at most
+    /// `idle_tick + election_max` past the last entry, if there are idle ticks, and the takeover of a
+    /// lease that has expired during a full disk waits for five seconds.
+    pub expire_in_outages: bool,
+    /// As the leader, it stores the "not kept" mark in place of a result with more bytes than this. The
+    /// exact scope applies, or else the longest prefix. A limit below 4 KiB counts as 4 KiB.
+    pub max_result_sizes: BTreeMap<ScopePattern, u64>,
+    /// As a follower, it suspects a leader that sends nothing and responds to no dial for this long. A
+    /// majority then replaces that leader. Zero turns that off, and the minimum is two heartbeats.
+    ///
+    /// The default is the larger of 30 % of [`Config::election_max`] and three heartbeats. Across regions,
+    /// 2.5 heartbeats count instead, or one second if that is longer. If a suspected leader turns out to
+    /// be alive, the default is suspended for a minute.
+    pub silent_leader_timeout: Option<Duration>,
+    /// As a follower, it does not suspect a leader whose port refuses connections.
+    pub ignore_refused_connections: bool,
 }
 
 impl Default for Config {
@@ -147,70 +175,16 @@ impl Default for Config {
             token_floor: 0,
             slow: Duration::ZERO,
             history: false,
+            build: env!("CARGO_PKG_VERSION"),
+            voters: None,
+            wait_for_voters: false,
+            expected_peers: Vec::new(),
+            idle_tick: Duration::ZERO,
+            expire_in_outages: false,
+            max_result_sizes: BTreeMap::new(),
+            silent_leader_timeout: None,
+            ignore_refused_connections: false,
         }
-    }
-}
-
-/// What a node does to its cluster without an operator.
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct Policy {
-    /// As the leader, it promotes healthy learners until there are this many voters. Only learners
-    /// that have this setting themselves are promoted.
-    pub voters: Option<NonZeroU32>,
-    /// As the leader of a new cluster, it grants no lease until the cluster has all its `voters`.
-    pub wait_for_voters: bool,
-    /// RPC addresses at which it looks for a split while the cluster has fewer than `voters`.
-    pub expected_peers: Vec<String>,
-    /// As the leader, it commits an empty entry after this time without another one, so that a restart
-    /// loses no more cluster time than that. Zero, the default, keeps the log of an idle cluster still.
-    pub idle_tick: Duration,
-    /// Lets leases and TTLs expire while nothing can commit. Otherwise cluster time runs at most
-    /// `idle_tick + election_max` past the last entry, if there are idle ticks, and the takeover of a
-    /// lease that has expired during a full disk waits for five seconds.
-    pub expire_in_outages: bool,
-    /// As the leader, it stores the "not kept" mark in place of a result with more bytes than this. The
-    /// exact scope applies, or else the longest prefix. A limit below 4 KiB counts as 4 KiB.
-    pub max_result_sizes: BTreeMap<ScopePattern, u64>,
-    /// As a follower, it suspects a leader that sends nothing and responds to no dial for this long. A
-    /// majority then replaces that leader. Zero turns that off, and the minimum is two heartbeats. The
-    /// default is [`Config::election_max`] with [`Profile::Wan`], and otherwise off.
-    pub silent_leader_timeout: Option<Duration>,
-    /// With [`Profile::Lan`] and no `silent_leader_timeout`, that timeout is the larger of three heartbeats
-    /// and 30 % of [`Config::election_max`]. If a suspected leader turns out to be alive, this timeout is off
-    /// for a minute. `tenure server` sets this.
-    pub suspect_silence_in_lan: bool,
-    /// With [`Profile::Wan`] or [`Profile::Auto`] and no `silent_leader_timeout`, that timeout is the
-    /// largest of one second, 2.5 heartbeats and 30 % of [`Config::election_max`]. If a suspected leader
-    /// turns out to be alive, the profile's own default applies for a minute. `tenure server` sets this.
-    pub suspect_silence_across_regions: bool,
-    /// As a follower, it does not suspect a leader whose port refuses connections.
-    pub ignore_refused_connections: bool,
-}
-
-impl Policy {
-    /// The [`Policy::silent_leader_timeout`] in effect. None if it is off.
-    pub(crate) fn silence_limit(&self, config: &Config) -> Option<Duration> {
-        let Some(limit) = self.silent_leader_timeout.or(self.short_silence_limit(config)) else {
-            return config.base_silence_limit();
-        };
-        (!limit.is_zero()).then(|| limit.max(config.heartbeat * 2))
-    }
-
-    /// Whether a false alarm suspends that limit for a while. An operator's own value always holds.
-    pub(crate) fn damps_silence(&self, config: &Config) -> bool {
-        self.silent_leader_timeout.is_none() && self.short_silence_limit(config).is_some()
-    }
-
-    /// The default of `tenure server`.
-    fn short_silence_limit(&self, config: &Config) -> Option<Duration> {
-        let minimum = match config.profile {
-            Profile::Lan => self.suspect_silence_in_lan.then(|| config.heartbeat * 3),
-            Profile::Wan | Profile::Auto => self
-                .suspect_silence_across_regions
-                .then(|| (config.heartbeat * 5 / 2).max(Duration::from_secs(1))),
-        };
-        Some(minimum?.max(config.election_max * 3 / 10))
     }
 }
 
@@ -230,8 +204,22 @@ impl Config {
         self.election_max * ELECTIONS_OF_SILENCE
     }
 
-    /// The profile's own silence timeout. None if it is off.
-    pub(crate) fn base_silence_limit(&self) -> Option<Duration> {
+    /// The [`Config::silent_leader_timeout`] in effect. None if it is off.
+    pub(crate) fn silence_limit(&self) -> Option<Duration> {
+        let limit = self.silent_leader_timeout.unwrap_or_else(|| {
+            let minimum = match self.profile {
+                Profile::Lan => self.heartbeat * 3,
+                Profile::Wan | Profile::Auto => {
+                    (self.heartbeat * 5 / 2).max(Duration::from_secs(1))
+                }
+            };
+            minimum.max(self.election_max * 3 / 10)
+        });
+        (!limit.is_zero()).then(|| limit.max(self.heartbeat * 2))
+    }
+
+    /// The silence timeout while a false alarm has suspended the default. None if it is off.
+    pub(crate) fn suspended_silence_limit(&self) -> Option<Duration> {
         (self.profile == Profile::Wan).then(|| self.election_max.max(self.heartbeat * 2))
     }
 
@@ -250,9 +238,9 @@ impl Config {
 
     /// How far cluster time may run past the last applied stamp. Without idle ticks, a healthy cluster
     /// would reach any limit.
-    pub(crate) fn time_cap(&self, policy: &Policy) -> Option<Duration> {
-        let has_cap = !policy.idle_tick.is_zero() && !policy.expire_in_outages;
-        has_cap.then(|| policy.idle_tick.saturating_add(self.election_max))
+    pub(crate) fn time_cap(&self) -> Option<Duration> {
+        let has_cap = !self.idle_tick.is_zero() && !self.expire_in_outages;
+        has_cap.then(|| self.idle_tick.saturating_add(self.election_max))
     }
 
     /// The time after a leader's last message in which its followers elect another one.
@@ -297,57 +285,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_wan_replaces_a_silent_leader_by_default_and_never_before_two_heartbeats() {
-        let limit = |profile, heartbeat_ms, setting: Option<u64>| {
-            let heartbeat = Duration::from_millis(heartbeat_ms);
-            let silent_leader_timeout = setting.map(Duration::from_millis);
-            let policy = Policy { silent_leader_timeout, ..Policy::default() };
-            policy.silence_limit(&Config { profile, heartbeat, ..Config::default() }).map(ms)
-        };
-        assert_eq!([limit(Profile::Lan, 100, None), limit(Profile::Auto, 100, None)], [None; 2]);
-        assert_eq!(limit(Profile::Wan, 100, None), Some(1000));
-        assert_eq!(limit(Profile::Wan, 700, None), Some(1400));
-        assert_eq!(limit(Profile::Wan, 100, Some(0)), None);
-        assert_eq!(limit(Profile::Lan, 100, Some(300)), Some(300));
-    }
-
-    #[test]
-    fn the_servers_default_is_damped_and_applies_only_to_lan() {
-        let limit = |profile, [heartbeat, election_max]: [u64; 2], setting: Option<u64>| {
-            let [heartbeat, election_max] = [heartbeat, election_max].map(Duration::from_millis);
-            let config = Config { profile, heartbeat, election_max, ..Config::default() };
-            let silent_leader_timeout = setting.map(Duration::from_millis);
-            let policy =
-                Policy { silent_leader_timeout, suspect_silence_in_lan: true, ..Policy::default() };
-            (policy.silence_limit(&config).map(ms), policy.damps_silence(&config))
-        };
-        assert_eq!(limit(Profile::Lan, [100, 1000], None), (Some(300), true));
-        assert_eq!(limit(Profile::Lan, [200, 1000], None), (Some(600), true));
-        assert_eq!(limit(Profile::Lan, [100, 7000], None), (Some(2100), true));
-        assert_eq!(limit(Profile::Lan, [100, 1000], Some(300)), (Some(300), false));
-        assert_eq!(limit(Profile::Lan, [100, 1000], Some(0)), (None, false));
-        assert_eq!(limit(Profile::Wan, [400, 3000], None), (Some(3000), false));
-        assert_eq!(limit(Profile::Auto, [400, 1000], None), (None, false));
-    }
-
-    #[test]
-    fn the_servers_default_across_regions_is_damped_and_at_least_a_second() {
-        let limit = |profile, [heartbeat, election_max]: [u64; 2], setting: Option<u64>| {
-            let [heartbeat, election_max] = [heartbeat, election_max].map(Duration::from_millis);
-            let config = Config { profile, heartbeat, election_max, ..Config::default() };
-            let policy = Policy {
+    fn the_silence_timeout_follows_the_timing_unless_it_is_set() {
+        for (profile, [heartbeat, election_max], setting, limit) in [
+            (Profile::Lan, [100, 1000], None, Some(300)),
+            (Profile::Lan, [200, 1000], None, Some(600)),
+            (Profile::Lan, [100, 7000], None, Some(2100)),
+            (Profile::Lan, [100, 1000], Some(250), Some(250)),
+            (Profile::Lan, [100, 1000], Some(50), Some(200)),
+            (Profile::Lan, [100, 1000], Some(0), None),
+            (Profile::Auto, [100, 1000], None, Some(1000)),
+            (Profile::Wan, [400, 3000], None, Some(1000)),
+            (Profile::Wan, [600, 3000], None, Some(1500)),
+            (Profile::Wan, [400, 7000], None, Some(2100)),
+            (Profile::Wan, [400, 3000], Some(3000), Some(3000)),
+            (Profile::Wan, [400, 3000], Some(0), None),
+        ] {
+            let config = Config {
+                profile,
+                heartbeat: Duration::from_millis(heartbeat),
+                election_max: Duration::from_millis(election_max),
                 silent_leader_timeout: setting.map(Duration::from_millis),
-                suspect_silence_across_regions: true,
-                ..Policy::default()
+                ..Config::default()
             };
-            (policy.silence_limit(&config).map(ms), policy.damps_silence(&config))
+            assert_eq!(config.silence_limit().map(ms), limit, "{config:?}");
+        }
+    }
+
+    #[test]
+    fn only_wan_has_a_silence_timeout_after_a_false_alarm() {
+        let limit = |profile, heartbeat_ms| {
+            let heartbeat = Duration::from_millis(heartbeat_ms);
+            Config { profile, heartbeat, ..Config::default() }.suspended_silence_limit().map(ms)
         };
-        assert_eq!(limit(Profile::Wan, [400, 3000], None), (Some(1000), true));
-        assert_eq!(limit(Profile::Auto, [100, 1000], None), (Some(1000), true));
-        assert_eq!(limit(Profile::Wan, [600, 3000], None), (Some(1500), true));
-        assert_eq!(limit(Profile::Wan, [400, 7000], None), (Some(2100), true));
-        assert_eq!(limit(Profile::Wan, [400, 3000], Some(3000)), (Some(3000), false));
-        assert_eq!(limit(Profile::Wan, [400, 3000], Some(0)), (None, false));
-        assert_eq!(limit(Profile::Lan, [100, 1000], None), (None, false));
+        assert_eq!([limit(Profile::Lan, 100), limit(Profile::Auto, 100)], [None; 2]);
+        assert_eq!([limit(Profile::Wan, 100), limit(Profile::Wan, 700)], [Some(1000), Some(1400)]);
     }
 }

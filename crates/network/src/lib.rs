@@ -83,7 +83,6 @@
 //!   Clients cannot see the delay: an expired record is absent for every request.
 
 mod autopilot;
-mod build_name;
 pub mod clock;
 mod config;
 mod election;
@@ -105,9 +104,8 @@ mod router;
 mod security;
 mod time;
 
-pub use build_name::set_build_name;
 pub use config::slots::Slots;
-pub use config::{Config, Policy, Profile};
+pub use config::{Config, Profile};
 pub use error::StartError;
 pub use membership::newcomer::Newcomer;
 pub use node::{JoinMode, Node, Setup};

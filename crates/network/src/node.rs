@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
-use crate::config::{Config, Policy};
+use crate::config::Config;
 use crate::error::StartError;
 use crate::leader::read_index::ReadIndex;
 use crate::listeners::app::App;
@@ -96,8 +96,6 @@ pub struct Node {
     raft: Raft,
     fail: FailStop,
     shared: Arc<App>,
-    /// See [`Policy::idle_tick`].
-    idle_tick: Duration,
     /// Cancelled to close client connections after their requests are answered.
     drain: CancellationToken,
     clients: TaskTracker,
@@ -117,24 +115,13 @@ impl Node {
     // Boxed, like the other public functions, so that the code of Raft is compiled once in this
     // crate and not again in each crate that starts a node.
     pub fn start(setup: Setup) -> BoxFuture<'static, Result<Self, StartError>> {
-        Self::start_with(setup, Policy::default())
+        Self::start_parts(setup).boxed()
     }
 
-    /// Like [`Node::start`], with a policy.
-    ///
-    /// # Errors
-    /// [`StartError`] if the node may not start.
-    pub fn start_with(
-        setup: Setup,
-        policy: Policy,
-    ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Self::start_parts(setup, policy).boxed()
-    }
-
-    async fn start_parts(setup: Setup, policy: Policy) -> Result<Self, StartError> {
+    async fn start_parts(setup: Setup) -> Result<Self, StartError> {
         let Setup { storage, disk, config, clock, security, rpc, http, .. } = setup;
         let Setup { net, admission: mode, audit, process, tracing, .. } = setup;
-        let core = Core::start(&storage, disk, config, &policy, clock, security, net).await?;
+        let core = Core::start(&storage, disk, config, clock, security, net).await?;
         let Storage { fail, lock, .. } = storage;
         let (roles_out, roles) = watch::channel(Roles::default());
         let (heard_out, heard) = watch::channel(HeardLeader::default());
@@ -144,14 +131,13 @@ impl Node {
             core.config.request_timeout,
             Arc::clone(&core.offers),
         );
-        let router = core.router(read_index, roles, audit, tracing, &policy);
+        let router = core.router(read_index, roles, audit, tracing);
         let shared = core.app(&router, process);
         let measured = Arc::clone(&shared.measured);
         let node = Self {
             raft: core.raft.clone(),
             fail,
             shared: Arc::clone(&shared),
-            idle_tick: policy.idle_tick,
             drain: CancellationToken::new(),
             clients: router.clients.clone(),
             cancel: router.stopped.clone(),
@@ -171,7 +157,7 @@ impl Node {
         node.spawn(Arc::clone(&service.peers.resumable).expire());
         node.spawn_upkeep();
         node.spawn_for_regions(measured);
-        node.spawn_for_failover(&policy);
+        node.spawn_for_failover();
         let ports = [(); 2].map(|()| Port::new(core.config.places));
         node.spawn(revocations::run(Arc::clone(&shared.router), ports.clone()));
         let [rpc_port, http_port] = ports;
@@ -243,7 +229,7 @@ impl Node {
             // Before the waiters are handed back, so that this node does not forward them again.
             self.shared.router.begin_stopping();
             let election = self.shared.config.election_min;
-            if !self.idle_tick.is_zero() {
+            if !self.shared.config.idle_tick.is_zero() {
                 // The whole cluster may be stopping.
                 self.shared.router.leader.refresh_clock(Instant::now() + election).await;
             }

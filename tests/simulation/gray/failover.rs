@@ -81,9 +81,10 @@ impl Trial {
         let run = Run::new(case.voters, case.profile, Duration::ZERO, shows);
         run.set_caches(true);
         for machine in run.machines.values() {
-            let mut policy = machine.policy.lock();
-            policy.silent_leader_timeout = case.silent_leader_timeout;
-            policy.ignore_refused_connections = case.ignores_refusals;
+            let mut config = machine.config.lock();
+            config.silent_leader_timeout =
+                case.silent_leader_timeout.or(config.silent_leader_timeout);
+            config.ignore_refused_connections = case.ignores_refusals;
         }
         let mut trial = Self { run, case, leader, followers, probes: vec![], wrong: vec![] };
         if case.profile != Profile::Lan {

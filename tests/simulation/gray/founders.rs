@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rand::random_range;
 use tenure_api::frame::Ask;
-use tenure_network::{JoinMode, Policy, Profile};
+use tenure_network::{JoinMode, Profile};
 use tenure_state_machine::ClusterVersion;
 
 use super::host::STEP;
@@ -29,7 +29,7 @@ const KEYS: u64 = 4;
 
 pub(crate) fn run(seed: u64, _: Variant, shows: bool) -> Report {
     let mut run = Run::new(1, Profile::Lan, STEP, shows);
-    *run.machines[&1].policy.lock() = policy();
+    expect_three_voters(&run.machines[&1]);
     run.join(2);
     let (story, rival) = match seed % 2 {
         0 => ("two founders start", 3),
@@ -66,24 +66,23 @@ pub(crate) fn run(seed: u64, _: Variant, shows: bool) -> Report {
     run.report(seed, story, &wrong, seen, BTreeMap::from([("second founder", 1)]))
 }
 
-fn policy() -> Policy {
-    let mut policy = Policy::default();
-    policy.voters = NonZeroU32::new(3);
-    policy.wait_for_voters = true;
-    policy.expected_peers = (1..=3).map(address).collect();
-    policy
+fn expect_three_voters(machine: &Machine) {
+    let mut config = machine.config.lock();
+    config.voters = NonZeroU32::new(3);
+    config.wait_for_voters = true;
+    config.expected_peers = (1..=3).map(address).collect();
 }
 
 impl Run {
     fn join(&mut self, id: u64) {
         self.boot(id, JoinMode::Join(vec![address(1)]));
-        *self.machines[&id].policy.lock() = policy();
+        expect_three_voters(&self.machines[&id]);
     }
 
     fn found_rival(&mut self, host: u64) {
         let alone = JoinMode::Bootstrap(BTreeMap::from([(1, member(host))]));
         let rival = Machine::new(1, 1.0, &self.config, alone, ClusterVersion::NEWEST);
-        *rival.policy.lock() = policy();
+        expect_three_voters(&rival);
         // The other invariants are those of one log.
         rival.set_foreign(true);
         self.machines.insert(host, Arc::new(rival.at_address_of(host)));

@@ -129,9 +129,9 @@ pub(crate) fn run(seed: u64, variant: Variant, shows: bool) -> Report {
     let story = format!("{first:?} for {length:?}, with a lease of {lease:?}");
     let mut run = Run::new(3, Profile::Lan, STEP, shows);
     for machine in run.machines.values() {
-        let mut policy = machine.policy.lock();
-        policy.idle_tick = IDLE_TICK;
-        policy.expire_in_outages = variant.defect == Some(Defect::TimeRunsOn);
+        let mut config = machine.config.lock();
+        config.idle_tick = IDLE_TICK;
+        config.expire_in_outages = variant.defect == Some(Defect::TimeRunsOn);
     }
     assert!(run.commits_within(SETTLE), "a cluster without faults commits");
 

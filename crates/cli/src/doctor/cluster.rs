@@ -106,8 +106,8 @@ impl Cluster {
         let mut splits = Vec::new();
         if let Some(own) = own {
             let is_new = |rpc: &&String| peers.iter().all(|peer| peer.rpc != **rpc);
-            splits =
-                splits::search(keys, own, config.policy.expected_peers.iter().filter(is_new)).await;
+            splits = splits::search(keys, own, config.network.expected_peers.iter().filter(is_new))
+                .await;
             let split = |peer: &Peer| splits::judge(own, peer.dialled.as_ref().ok()?, peer.id);
             splits.extend(peers.iter().filter_map(split));
             peers.retain(|peer| split(peer).is_none());

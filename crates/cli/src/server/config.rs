@@ -17,12 +17,12 @@ use tenure_state_machine::{ClusterVersion, Incarnation, Versions};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use tenure_api::input::list;
 use tenure_api::{NEXT_ID, NodeAddress};
-use tenure_network::Policy;
 
 use crate::common::input;
 use crate::server::memory::Memory;
 use crate::server::otlp::Collector;
 use crate::server::tls::TlsFiles;
+use crate::version::BUILD;
 #[cfg(test)]
 pub(crate) use settings::HEADINGS;
 pub(crate) use settings::LogFormat;
@@ -95,8 +95,6 @@ pub(crate) struct Config {
     pub(crate) ignored_successors: Vec<Incarnation>,
     /// The settings that go to the node as they are. A start adds what depends on the machine.
     pub(crate) network: tenure_network::Config,
-    /// What the node does to its cluster without an operator.
-    pub(crate) policy: Policy,
     /// Maximum connections per port, at least 64.
     pub(crate) max_connections: usize,
     /// Maximum client connections per address.
@@ -205,7 +203,6 @@ impl Settings {
             joining,
             ignored_successors: incarnations("--ignore-successor", &self.ignore_successor)?,
             network,
-            policy: self.policy()?,
             max_connections: self.max_connections(),
             connections_per_address: NonZeroUsize::new(self.connections_per_address()),
             worker_threads: self.worker_threads(),
@@ -250,6 +247,14 @@ impl Settings {
         );
         ensure!(self.snapshot_entries() > 0, "snapshot_entries must be 1 or more");
         ensure!(self.request_timeout_ms() > 0, "request_timeout_ms must be 1 or more");
+        ensure!(self.voters != Some(0), "voters must be 1 or more");
+        let peers = self.expected_peers.iter().flat_map(|text| list(text));
+        let expected_peers: Vec<_> =
+            peers.map(|peer| address("--expected-peers", peer)).collect::<Result<_, _>>()?;
+        if self.voters.is_none() {
+            ensure!(!self.wait_for_voters(), "wait_for_voters needs voters");
+            ensure!(expected_peers.is_empty(), "expected_peers needs voters");
+        }
         Ok(tenure_network::Config {
             region: self.region.clone(),
             profile,
@@ -269,30 +274,17 @@ impl Settings {
             token_floor: check_floor(self.token_floor.unwrap_or(0)).context("token_floor")?,
             slow: Duration::from_millis(self.slow_ms()),
             history: true,
+            build: BUILD,
+            voters: self.voters.and_then(NonZeroU32::new),
+            wait_for_voters: self.wait_for_voters(),
+            expected_peers,
+            idle_tick: Duration::from_millis(self.idle_tick_ms()),
+            expire_in_outages: self.expire_in_outages(),
+            max_result_sizes: result_sizes::read(&self.max_result_size)?,
+            silent_leader_timeout: self.silent_leader_timeout_ms.map(Duration::from_millis),
+            ignore_refused_connections: self.ignore_refused_connections(),
             ..tenure_network::Config::default()
         })
-    }
-
-    fn policy(&self) -> anyhow::Result<Policy> {
-        ensure!(self.voters != Some(0), "voters must be 1 or more");
-        let mut policy = Policy::default();
-        policy.voters = self.voters.and_then(NonZeroU32::new);
-        policy.wait_for_voters = self.wait_for_voters();
-        let peers = self.expected_peers.iter().flat_map(|text| list(text));
-        policy.expected_peers =
-            peers.map(|peer| address("--expected-peers", peer)).collect::<Result<_, _>>()?;
-        if self.voters.is_none() {
-            ensure!(!policy.wait_for_voters, "wait_for_voters needs voters");
-            ensure!(policy.expected_peers.is_empty(), "expected_peers needs voters");
-        }
-        policy.idle_tick = Duration::from_millis(self.idle_tick_ms());
-        policy.expire_in_outages = self.expire_in_outages();
-        policy.silent_leader_timeout = self.silent_leader_timeout_ms.map(Duration::from_millis);
-        policy.suspect_silence_in_lan = true;
-        policy.suspect_silence_across_regions = true;
-        policy.ignore_refused_connections = self.ignore_refused_connections();
-        policy.max_result_sizes = result_sizes::read(&self.max_result_size)?;
-        Ok(policy)
     }
 
     fn tls(&self) -> anyhow::Result<Option<TlsFiles>> {
@@ -405,13 +397,10 @@ mod tests {
     const LEAST: &str = "id = 1\nhttp = '127.0.0.1:7601'\nrpc = '127.0.0.1:7701'\ndata_dir = 'd'\n";
 
     #[test]
-    fn the_failover_settings_reach_the_policy() {
+    fn the_failover_settings_reach_the_node() {
         let read = |more: &str| {
-            let policy = settings(&format!("{LEAST}{more}")).check(false).unwrap().policy;
-            (
-                policy.silent_leader_timeout.map(|it| it.as_millis()),
-                policy.ignore_refused_connections,
-            )
+            let node = settings(&format!("{LEAST}{more}")).check(false).unwrap().network;
+            (node.silent_leader_timeout.map(|it| it.as_millis()), node.ignore_refused_connections)
         };
         assert_eq!(read(""), (None, false));
         assert_eq!(read("silent_leader_timeout_ms = 0"), (Some(0), false));

@@ -89,7 +89,7 @@ async fn start_as(
     // The ports are open. The node may wait for the other first ones from here on, which are perhaps
     // started after this one.
     notify(READY);
-    Ok(Node::start_with(setup, config.policy.clone()).await?)
+    Ok(Node::start(setup).await?)
 }
 
 async fn listen(address: &str) -> anyhow::Result<TcpListener> {

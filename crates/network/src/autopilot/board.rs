@@ -18,7 +18,7 @@ use super::probes::ProbeState;
 use super::progress::{ApplyProgress, is_flush};
 use super::splits::Splits;
 use super::stalls::Stalls;
-use crate::config::{Config, Policy};
+use crate::config::Config;
 use crate::health::judge::{ROUNDS, SLOW_DISK};
 use crate::health::probed::ProbedLinks;
 use crate::health::space::Space;
@@ -69,12 +69,7 @@ pub(crate) struct Board {
 }
 
 impl Board {
-    pub(crate) fn new(
-        storage: &Storage,
-        disk: (Disk, PathBuf),
-        config: &Config,
-        policy: &Policy,
-    ) -> Self {
+    pub(crate) fn new(storage: &Storage, disk: (Disk, PathBuf), config: &Config) -> Self {
         let damage = disk.0.known_damage(&disk.1);
         if let Some(reason) = &damage {
             tracing::error!(reason, "the data of this node is damaged: run `tenure doctor`");
@@ -83,7 +78,7 @@ impl Board {
             free_bytes: u64::MAX,
             min_free_bytes: config.min_free_disk,
             is_damaged: damage.is_some(),
-            voters: policy.voters.map(Into::into),
+            voters: config.voters.map(Into::into),
             ..Report::default()
         };
         Self {
@@ -99,8 +94,8 @@ impl Board {
             broken_links: Mutex::default(),
             stalls: Stalls::new(config.election_max / 2),
             probe_failures: watch::Sender::default(),
-            splits: Splits::new(policy),
-            formation: Formation::new(config, policy),
+            splits: Splits::new(config),
+            formation: Formation::new(config),
             slow_read: Mutex::default(),
             resigned_with_slow_reads: AtomicBool::default(),
             verdict: Mutex::default(),

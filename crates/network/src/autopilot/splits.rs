@@ -15,7 +15,7 @@ use tenure_state_machine::Incarnation;
 use tokio::time::{Instant, sleep};
 
 use super::board::Board;
-use crate::config::Policy;
+use crate::config::Config;
 use crate::membership::enter;
 use crate::raft::net::WRONG_PEER;
 use crate::raft::send::PeerDialler;
@@ -48,10 +48,10 @@ impl Split {
 }
 
 impl Splits {
-    pub(super) fn new(policy: &Policy) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         Self {
-            expected_peers: policy.expected_peers.clone(),
-            voters: policy.voters.map_or(0, |voters| voters.get() as usize),
+            expected_peers: config.expected_peers.clone(),
+            voters: config.voters.map_or(0, |voters| voters.get() as usize),
             found: Mutex::default(),
             misconfigured: Mutex::default(),
         }

@@ -8,7 +8,7 @@
 use tenure_api::Refusal;
 use tenure_storage::StateStore;
 
-use crate::config::{Config, Policy};
+use crate::config::Config;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Formation {
@@ -18,8 +18,8 @@ pub(crate) struct Formation {
 }
 
 impl Formation {
-    pub(crate) fn new(config: &Config, policy: &Policy) -> Self {
-        let voters = policy.voters.filter(|_| policy.wait_for_voters);
+    pub(crate) fn new(config: &Config) -> Self {
+        let voters = config.voters.filter(|_| config.wait_for_voters);
         Self { voters: voters.map(|it| it.get() as usize), token_floor: config.token_floor }
     }
 

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::config::Policy;
 use crate::listeners::app::App;
 use crate::node::{Node, cut_off};
 use crate::raft::deposed::Deposed;
 use crate::raft::leader_watch::Watch;
 
 impl Node {
-    pub(super) fn spawn_for_failover(&self, policy: &Policy) {
+    pub(super) fn spawn_for_failover(&self) {
         let App { raft, members, router, config, .. } = &*self.shared;
         let peers = (raft.clone(), members.dialler.clone());
-        if let Some(watch) = Watch::new(peers, router.stopping.clone(), config, policy) {
+        if let Some(watch) = Watch::new(peers, router.stopping.clone(), config) {
             let router = Arc::clone(router);
             self.spawn(watch.run(move |leader| router.forwarder.give_up(leader)));
         }

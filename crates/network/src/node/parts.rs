@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::autopilot::board::Board;
 use crate::clock::Clock;
-use crate::config::{Config, Policy, Profile};
+use crate::config::{Config, Profile};
 use crate::election::Leadership;
 use crate::error::StartError;
 use crate::leader::LeaderService;
@@ -96,7 +96,6 @@ impl Core {
         storage: &Storage,
         disk: (Disk, PathBuf),
         config: Config,
-        policy: &Policy,
         clock: Arc<dyn Clock>,
         security: Security,
         net: Arc<dyn Dialler>,
@@ -105,12 +104,13 @@ impl Core {
         let (address, addresses) = (config.address.clone(), Addresses::new(config.peers.clone()));
         let site =
             Site { region: config.region.clone(), profile: Some(config.profile.name().to_owned()) };
-        let own = Arc::new(Identity::new(storage, disk.clone(), address, addresses, site));
+        let own =
+            Arc::new(Identity::new(storage, disk.clone(), address, addresses, site, config.build));
         let (identity, log, state) =
             (&storage.identity, storage.log.clone(), storage.state.clone());
-        let time = Arc::new(LeaderTime::new(Arc::clone(&clock)).with_cap(config.time_cap(policy)));
+        let time = Arc::new(LeaderTime::new(Arc::clone(&clock)).with_cap(config.time_cap()));
         time.applied(state.applied().clock_ms);
-        let board = Arc::new(Board::new(storage, disk.clone(), &config, policy));
+        let board = Arc::new(Board::new(storage, disk.clone(), &config));
         // A read of a damaged record would stop the node again.
         let local_replay =
             if board.report().is_damaged { Duration::ZERO } else { config.local_replay };
@@ -145,8 +145,8 @@ impl Core {
         let gate = Arc::new(Gate {
             state: state.clone(),
             time: Arc::clone(&time),
-            disk_full: Arc::new(FullDisk::new(&state, &time, !policy.expire_in_outages)),
-            formation: Formation::new(&config, policy),
+            disk_full: Arc::new(FullDisk::new(&state, &time, !config.expire_in_outages)),
+            formation: Formation::new(&config),
             first_admin: security.first_admin(),
         });
         let proposer = Proposer::start(propose::Task {
@@ -184,7 +184,6 @@ impl Core {
         roles: watch::Receiver<Roles>,
         audit: Option<Arc<dyn AuditLog>>,
         tracing: Option<Tracing>,
-        policy: &Policy,
     ) -> Arc<Router> {
         let Self { config, log, state, time, bound, waiters, .. } = self;
         let Self { metrics, dialler, raft, proposer, .. } = self;
@@ -250,7 +249,7 @@ impl Core {
             clients: TaskTracker::new(),
             budget: Budget::new(config.memory),
             usage: Arc::new(Usage::new(config.credential_rate)),
-            result_limits: ResultLimits::new(policy.max_result_sizes.clone(), metrics),
+            result_limits: ResultLimits::new(config.max_result_sizes.clone(), metrics),
         })
     }
 

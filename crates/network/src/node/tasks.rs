@@ -24,7 +24,7 @@ impl Node {
         self.spawn(first_admin::run(Arc::clone(gate), proposer()));
         self.spawn(quotas::count(Arc::clone(&router.leader), Arc::clone(gate), proposer()));
         self.spawn(purge::run(state.clone(), Arc::clone(time), proposer(), config.purge_interval));
-        self.spawn(idle::run(Arc::clone(gate), proposer(), self.idle_tick));
+        self.spawn(idle::run(Arc::clone(gate), proposer(), config.idle_tick));
         self.spawn(Arc::clone(&self.shared.calendar).run());
         self.spawn(scrub::run(Arc::clone(&self.shared.scrubs)));
         // A sweep would meet the damage, and stop the node again.

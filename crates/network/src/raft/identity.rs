@@ -182,6 +182,7 @@ impl Identity {
         address: Member,
         addresses: Addresses,
         site: Site,
+        build: &str,
     ) -> Self {
         Self {
             node_id: storage.identity.node_id,
@@ -205,7 +206,7 @@ impl Identity {
             removed: CancellationToken::new(),
             foreign: Mutex::default(),
             met_successor: CancellationToken::new(),
-            build: crate::build_name::build(storage.versions),
+            build: Build { build: build.to_owned(), ..Build::knowing(storage.versions) },
             builds: Mutex::default(),
             committed: Mutex::default(),
         }

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{Config, Policy};
+use crate::config::Config;
 use crate::election::control;
 use crate::election::damping::Damping;
 use crate::election::suspicion::{Evidence, is_from};
@@ -52,7 +52,6 @@ impl Watch {
         (raft, dialler): (Raft, PeerDialler),
         stopping: CancellationToken,
         config: &Config,
-        policy: &Policy,
     ) -> Option<Self> {
         let watch = Self {
             raft,
@@ -61,10 +60,11 @@ impl Watch {
             heartbeat: config.heartbeat,
             election_min: config.election_min,
             election_max: config.election_max,
-            suspects_refusal: !policy.ignore_refused_connections,
-            silence_limit: policy.silence_limit(config),
-            is_damped: policy.damps_silence(config),
-            suspended_limit: config.base_silence_limit(),
+            suspects_refusal: !config.ignore_refused_connections,
+            silence_limit: config.silence_limit(),
+            // An operator's own value always holds.
+            is_damped: config.silent_leader_timeout.is_none(),
+            suspended_limit: config.suspended_silence_limit(),
             damping: Mutex::default(),
             has_suspect: Notify::new(),
         };

@@ -579,6 +579,7 @@ mod tests {
                 Member::default(),
                 Addresses::default(),
                 Site::default(),
+                "test",
             )),
             waiters: Waiters::new(1, Schedule::new(Duration::ZERO), Arc::clone(&time)),
             time,

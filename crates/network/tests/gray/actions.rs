@@ -53,7 +53,7 @@ async fn a_restart_is_not_reported_as_a_failed_link() {
 #[tokio::test(start_paused = true)]
 async fn the_promoted_learner_is_the_one_in_a_third_region() {
     let mut cluster = Cluster::default();
-    cluster.policy.voters = 3.try_into().ok();
+    cluster.config.voters = 3.try_into().ok();
     cluster.regions = (1..).zip(["eu", "us", "eu", "ap"]).collect();
     let mut cluster = cluster.bootstrap(2).await;
     cluster.start(3).await;

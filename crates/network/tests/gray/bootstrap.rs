@@ -17,7 +17,7 @@ const FLOOR: u64 = 1 << 40;
 async fn an_idle_tick_costs_a_new_cluster_neither_its_version_nor_its_token_floor() {
     let mut cluster = Cluster::default();
     cluster.config.token_floor = FLOOR;
-    cluster.policy.idle_tick = ms(2000);
+    cluster.config.idle_tick = ms(2000);
     (1..=3).for_each(|id| cluster.set_sync(id, ms(50)));
     cluster.start_first(3).await;
     for id in 1..=3 {

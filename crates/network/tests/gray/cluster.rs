@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tenure_api::frame::{Ask, Change, Reply};
 use tenure_api::handshake::{self, Hello, MAGIC, Role};
 use tenure_network::clock::{Clock, RealClock};
-use tenure_network::{Config, JoinMode, Node, Policy, Profile, Security, Setup};
+use tenure_network::{Config, JoinMode, Node, Profile, Security, Setup};
 use tenure_state_machine::{Acquire, Answer, Attempt, Command, Complete, Holder, Name, Payload};
 use tenure_storage::{Disk, Member, SimulatedDisk};
 use tenure_transport::{Connection, DialTimeouts, Dialler};
@@ -36,7 +36,6 @@ pub(crate) async fn within(seconds: u64, what: &str, mut holds: impl AsyncFnMut(
 #[derive(Default)]
 pub(crate) struct Cluster {
     pub(crate) config: Config,
-    pub(crate) policy: Policy,
     pub(crate) regions: BTreeMap<u64, &'static str>,
     pub(crate) nodes: BTreeMap<u64, Node>,
     pub(crate) disks: BTreeMap<u64, SimulatedDisk>,
@@ -138,7 +137,7 @@ impl Cluster {
             process: None,
             tracing: None,
         };
-        Node::start_with(setup, self.policy.clone()).await.unwrap()
+        Node::start(setup).await.unwrap()
     }
 
     /// Restarts a node, or lets a new one join.

@@ -136,7 +136,7 @@ async fn a_node_is_safe_to_stop_only_while_the_others_are_a_healthy_majority() {
 async fn a_single_learner_is_promoted_only_if_two_voters_are_wanted() {
     for (wanted, voters) in [(3, 1), (2, 2)] {
         let mut cluster = Cluster::default();
-        cluster.policy.voters = wanted.try_into().ok();
+        cluster.config.voters = wanted.try_into().ok();
         let mut cluster = cluster.bootstrap(1).await;
         cluster.start(2).await;
         sleep(ms(8000)).await;

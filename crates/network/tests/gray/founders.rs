@@ -13,9 +13,9 @@ use crate::cluster::{Cluster, acquire, member, ms, within};
 async fn founder(wait_for_voters: bool, token_floor: u64) -> Cluster {
     let mut cluster = Cluster::default();
     cluster.config.token_floor = token_floor;
-    cluster.policy.voters = NonZeroU32::new(3);
-    cluster.policy.wait_for_voters = wait_for_voters;
-    cluster.policy.expected_peers = (1..=4).map(|id| member(id).rpc).collect();
+    cluster.config.voters = NonZeroU32::new(3);
+    cluster.config.wait_for_voters = wait_for_voters;
+    cluster.config.expected_peers = (1..=4).map(|id| member(id).rpc).collect();
     cluster.start_first(1).await;
     cluster.lead(1).await;
     cluster

@@ -50,11 +50,10 @@ async fn a_leader_that_stops_passes_over_a_preferred_voter_that_has_just_died() 
     assert_eq!(stop_leader(&mut cluster).await.1, 1);
 }
 
-/// Three nodes with the policy of `tenure server`.
-async fn like_servers(silent_leader_timeout: Option<Duration>) -> Cluster {
+/// Three nodes. None stands for the default timeout.
+async fn with_silence_timeout(silent_leader_timeout: Option<Duration>) -> Cluster {
     let mut cluster = Cluster::default();
-    cluster.policy.suspect_silence_in_lan = true;
-    cluster.policy.silent_leader_timeout = silent_leader_timeout;
+    cluster.config.silent_leader_timeout = silent_leader_timeout;
     cluster.bootstrap(3).await
 }
 
@@ -75,7 +74,7 @@ async fn pause_replaces_leader(cluster: &Cluster) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn by_default_a_pausing_leader_is_replaced_once_per_minute() {
-    let cluster = like_servers(None).await;
+    let cluster = with_silence_timeout(None).await;
     for _ in 0..2 {
         assert!(pause_replaces_leader(&cluster).await);
         let term = cluster.term();
@@ -91,7 +90,7 @@ async fn by_default_a_pausing_leader_is_replaced_once_per_minute() {
 #[tokio::test(start_paused = true)]
 async fn an_explicit_silence_timeout_is_not_damped() {
     for (timeout, replaces) in [(300, true), (0, false)] {
-        let cluster = like_servers(Some(ms(timeout))).await;
+        let cluster = with_silence_timeout(Some(ms(timeout))).await;
         for _ in 0..3 {
             assert_eq!(pause_replaces_leader(&cluster).await, replaces, "{timeout} ms");
         }
@@ -100,9 +99,7 @@ async fn an_explicit_silence_timeout_is_not_damped() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_stays_silent_is_no_false_alarm() {
-    let mut cluster = Cluster::default();
-    cluster.policy.suspect_silence_in_lan = true;
-    let cluster = cluster.bootstrap(5).await;
+    let cluster = Cluster::default().bootstrap(5).await;
     set_silent(&cluster, 1, true);
     sleep(ms(5000)).await;
     let second = cluster.leader().unwrap();
@@ -114,7 +111,7 @@ async fn a_leader_that_stays_silent_is_no_false_alarm() {
 #[tokio::test(start_paused = true)]
 async fn after_a_false_alarm_a_lost_leader_is_still_replaced() {
     for is_killed in [true, false] {
-        let mut cluster = like_servers(None).await;
+        let mut cluster = with_silence_timeout(None).await;
         assert!(pause_replaces_leader(&cluster).await);
         let lost = cluster.leader().unwrap();
         if is_killed {

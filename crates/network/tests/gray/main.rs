@@ -355,11 +355,11 @@ async fn one_snapshot_is_enough_on_a_resetting_link_while_the_log_moves_on() {
 #[tokio::test(start_paused = true)]
 async fn learners_that_ask_for_it_are_promoted_until_there_are_enough_voters() {
     let mut cluster = Cluster::default();
-    cluster.policy.voters = 3.try_into().ok();
+    cluster.config.voters = 3.try_into().ok();
     let mut cluster = cluster.bootstrap(1).await;
     assert!(cluster.get(1, "/v1/cluster").await.contains("has 1 of the 3 voters"));
     for id in 2..=5 {
-        cluster.policy.voters = 3.try_into().ok().filter(|_| id != 2);
+        cluster.config.voters = 3.try_into().ok().filter(|_| id != 2);
         cluster.start(id).await;
     }
     sleep(ms(20_000)).await;

@@ -15,7 +15,7 @@ const DELAYED: &str = "the lease expired while the disk was full";
 
 fn ticking() -> Cluster {
     let mut cluster = Cluster::default();
-    cluster.policy.idle_tick = ms(2000);
+    cluster.config.idle_tick = ms(2000);
     cluster
 }
 
@@ -124,7 +124,7 @@ async fn a_lease_and_a_record_past_its_ttl_outlast_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn leases_expire_in_an_outage_with_the_setting_or_without_idle_ticks() {
     let mut expiring = ticking();
-    expiring.policy.expire_in_outages = true;
+    expiring.config.expire_in_outages = true;
     for cluster in [expiring, Cluster::default()] {
         let mut cluster = cluster.bootstrap(3).await;
         let held = Held::new(&cluster, acquire("test", LEASE_MS)).await;
@@ -238,7 +238,7 @@ async fn a_new_leader_keeps_the_delay_if_its_disk_was_full_too() {
 #[tokio::test(start_paused = true)]
 async fn with_the_setting_a_full_disk_delays_no_takeover() {
     let mut cluster = ticking();
-    cluster.policy.expire_in_outages = true;
+    cluster.config.expire_in_outages = true;
     let cluster = cluster.bootstrap(3).await;
     let held = Held::new(&cluster, acquire("test", LEASE_MS)).await;
     fill_disks_for(&cluster, OUTAGE).await;

@@ -15,18 +15,14 @@ async fn far(config: Config, change: impl FnOnce(&mut Cluster)) -> Cluster {
     let mut cluster = Cluster::default();
     cluster.config = config;
     cluster.regions = [(1, "us"), (2, "eu"), (3, "ap"), (4, "sa")].into();
-    cluster.policy.idle_tick = ms(3000);
+    cluster.config.idle_tick = ms(3000);
     (1..=4).for_each(|id| cluster.set_link(id, FAR));
     change(&mut cluster);
     cluster.bootstrap(3).await
 }
 
 fn with_timeout(cluster: &mut Cluster) {
-    cluster.policy.silent_leader_timeout = Some(ms(1000));
-}
-
-fn like_servers(cluster: &mut Cluster) {
-    cluster.policy.suspect_silence_across_regions = true;
+    cluster.config.silent_leader_timeout = Some(ms(1000));
 }
 
 fn set_silent(cluster: &Cluster, id: u64, is_silent: bool) {
@@ -106,7 +102,7 @@ async fn by_default_a_lost_region_is_replaced_after_a_second_unless_that_was_a_f
     // The lease of `auto` is no longer than the silence timeout. So the deposed leader, which has had
     // no false alarm of its own, gets the others' pre-votes once.
     for (config, further) in [(wan(), 0), (auto(), 1)] {
-        let cluster = far(config, like_servers).await;
+        let cluster = far(config, |_| {}).await;
         let term = cluster.term();
         for _ in 0..20 {
             pause_replaces_leader(&cluster, ms(400)).await;
@@ -125,7 +121,7 @@ async fn by_default_a_lost_region_is_replaced_after_a_second_unless_that_was_a_f
 
 #[tokio::test(start_paused = true)]
 async fn after_a_false_alarm_wan_suspects_silence_after_the_election_timeout() {
-    let cluster = far(wan(), like_servers).await;
+    let cluster = far(wan(), |_| {}).await;
     assert!(pause_replaces_leader(&cluster, ms(1800)).await);
     assert!(pause_replaces_leader(&cluster, ms(3800)).await);
 }
@@ -149,7 +145,7 @@ async fn a_learner_ends_its_requests_to_a_replaced_leader_but_not_its_completes(
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_is_cut_off_from_the_leader_refuses_at_once() {
     for (config, is_busy) in [(wan(), true), (auto(), true), (wan(), false)] {
-        let cluster = far(config, like_servers).await;
+        let cluster = far(config, |_| {}).await;
         let (complete, caller) = (complete_of_new_lease(&cluster).await, cluster.caller(3).await);
         assert_eq!(try_acquire(&cluster, 3).await.0, "");
         let (term, load) = (cluster.term(), cluster.caller(1).await.load(300, ms(100), 0));
@@ -180,7 +176,7 @@ async fn a_voter_that_is_cut_off_from_the_leader_refuses_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn in_an_outage_of_the_whole_cluster_a_voter_still_holds_its_requests() {
-    let cluster = far(wan(), |it| it.policy.silent_leader_timeout = Some(ms(0))).await;
+    let cluster = far(wan(), |it| it.config.silent_leader_timeout = Some(ms(0))).await;
     set_silent(&cluster, 1, true);
     sleep(ms(2000)).await;
     let (_, took) = try_acquire(&cluster, 3).await;
@@ -189,7 +185,7 @@ async fn in_an_outage_of_the_whole_cluster_a_voter_still_holds_its_requests() {
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_reaches_its_leader_in_one_direction_is_not_cut_off() {
-    let cluster = far(wan(), like_servers).await;
+    let cluster = far(wan(), |_| {}).await;
     tokio::spawn(cluster.caller(1).await.load(300, ms(100), 0));
     cluster.block_dials(1, 3);
     for _ in 0..30 {

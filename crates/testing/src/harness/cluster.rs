@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tenure_api::frame::Change;
 use tenure_api::{NodeAddress, NodeRole};
-use tenure_network::{Config, JoinMode, Node, Policy, Setup, StartError};
+use tenure_network::{Config, JoinMode, Node, Setup, StartError};
 use tenure_state_machine::{ClusterVersion, Versions};
 use tenure_storage::{Disk, Member, SimulatedDisk, Storage, open_as};
 use tenure_transport::Tcp;
@@ -40,7 +40,6 @@ pub struct Cluster {
     /// The audit of all its nodes.
     pub audit: Arc<Audit>,
     options: Options,
-    policy: Policy,
     bootstrap: BTreeMap<u64, Member>,
     machines: BTreeMap<u64, Machine>,
     /// The task of [`Cluster::keep_leader`].
@@ -85,15 +84,7 @@ impl Cluster {
     /// # Panics
     /// When a node does not start.
     pub async fn start_with(options: Options) -> Self {
-        Self::start_with_policy(options, Policy::default()).await
-    }
-
-    /// As [`Cluster::start_with`], with a policy for every node.
-    ///
-    /// # Panics
-    /// When a node does not start.
-    pub async fn start_with_policy(options: Options, policy: Policy) -> Self {
-        let cluster = Self { policy, ..Self::prepare(options).await }.started().await;
+        let cluster = Self::prepare(options).await.started().await;
         // A leader needs only a majority, and a test may crash any follower at once.
         cluster.settled().await;
         cluster
@@ -134,8 +125,8 @@ impl Cluster {
             machines.insert(id, Machine { disk, proxy, http, running: None, max_version });
         }
         let ca = options.secured.then(|| Ca::new(&options.cluster_id));
-        let (audit, policy) = (Arc::default(), Policy::default());
-        Self { links, clocks, ca, audit, options, policy, bootstrap, machines, keeper: None }
+        let audit = Arc::default();
+        Self { links, clocks, ca, audit, options, bootstrap, machines, keeper: None }
     }
 
     /// Starts nodes of the bootstrap list together.
@@ -191,7 +182,7 @@ impl Cluster {
             tracing: self.options.tracing.clone(),
             security: self.ca.as_ref().map(Ca::node).unwrap_or_default(),
         };
-        let node = Box::pin(Node::start_with(setup, self.policy.clone())).await?;
+        let node = Box::pin(Node::start(setup)).await?;
         let http = Http::at(http_at).with(self.access());
         Ok(Running { node, http, rpc: rpc_at.to_string(), thread: None })
     }

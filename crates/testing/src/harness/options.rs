@@ -39,6 +39,8 @@ impl Default for Options {
             election_max: Duration::from_millis(500),
             purge_interval: Duration::from_millis(50),
             history: true,
+            // A busy machine pauses a test for longer than the default.
+            silent_leader_timeout: Some(Duration::ZERO),
             ..Config::default()
         };
         Self {

@@ -1,7 +1,5 @@
 //! The settings as flags, variables or a file give them. They are read and merged here, and not
-//! checked yet. To add a setting, declare it here, and use it in `Settings::check`. If the network
-//! crate acts on the setting, pass it in a new field of `tenure_network::Policy`: the fields of that
-//! crate's `Config` are released.
+//! checked yet. To add a setting, declare it here, and use it in `Settings::check`.
 //!
 //! clap puts flags over variables, and [`Settings::over`] puts both over the file. A library for layers
 //! would lose the line of a wrong key. It would also mix `join` of one source with `bootstrap` of another.
