@@ -1,5 +1,8 @@
 //! The HTTP bodies and client frames, and their mapping to commands and answers.
 //!
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
+//!
 //! A request arrives as JSON or as a frame, and becomes a [`Command`] or an [`Ask`]. The result is
 //! a [`Reply`] or a [`Refusal`], and becomes a frame or a [`Response`]. Nodes, `tenure replay` and
 //! the command line all use this crate. So there is only one way to read a body, one table of

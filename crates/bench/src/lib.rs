@@ -1,5 +1,8 @@
 //! Measures a cluster: throughput, latency, and the cost of each operation.
 //!
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
+//!
 //! The load is a *closed loop*. Each concurrent client sends a request, waits for the answer, and
 //! sends the next one, until the time window closes. So when the cluster gets slower, the load gets
 //! smaller. With `--rate` it is an *open loop*, whose requests are due at fixed times.

@@ -1,5 +1,8 @@
 //! Checks whether the answers that clients got from a cluster are linearizable.
 //!
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
+//!
 //! The input is a [`history`]: all requests, their answers, and when they started and ended. The
 //! result is a [`Judgement`]. Nothing here starts a cluster or talks to one. The requests of a
 //! random load are drawn by [`load`], and the faults of a run by [`schedule`].

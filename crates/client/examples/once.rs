@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use rustix::time::{ClockId, clock_gettime};
-use tenure_client::{AcquireOutcome, Client, Done, Lease, Leased, Name, new_acquire};
-use tenure_state_machine::Complete;
+use tenure_client::{AcquireOutcome, Client, Complete, Done, Lease, Leased, Name, new_acquire};
 use tokio::time::{Instant, sleep};
 
 /// Number of records in one measurement.

@@ -1,5 +1,8 @@
 //! The console: the page that an operator or a team opens first. Each node serves it at `/console/`.
 //!
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
+//!
 //! It is a few static files in `page/`, without a build step and without code of others. The scripts
 //! call the node's public HTTP API with the operator's credential. So the console can do exactly what
 //! that credential can do with curl, and a node has no second set of checks for it.

@@ -1,8 +1,8 @@
 //! The network layer of a node: it listens on the node's ports, dials other nodes, and turns
 //! requests into log entries and reads. The program that starts it opens the two ports.
 //!
-//! **This crate is internal to the `tenure` binary.** Its released exports stay, but they are not a
-//! library for applications: use `tenure-client` or `tenure-testing`.
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
 //!
 //! A node listens on two ports. The HTTP port takes JSON from people and from other languages. The
 //! RPC port takes binary frames from Rust clients and from other nodes. A client may ask any node.

@@ -1,5 +1,8 @@
 //! A reverse proxy that makes the requests of an HTTP service run once: `tenure proxy`.
 //!
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
+//!
 //! It is [`tenure_idempotency`]'s layer with a handler that forwards. So its answers and records are
 //! those of the middleware in every language. `docs/use/proxy.md` is its manual.
 //!

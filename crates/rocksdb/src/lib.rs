@@ -1,4 +1,7 @@
 //! Links the RocksDB library that `build.rs` compiles. The bindings are the crate `rocksdb`.
+//!
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
 
 // RocksDB calls LZ4, so LZ4 must follow it on the linker's command line.
 use lz4_sys as _;

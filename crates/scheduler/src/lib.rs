@@ -1,7 +1,7 @@
 //! Decides what enters a leader's log, and in which order.
 //!
-//! **This crate is internal to the node.** It is not part of Tenure's released interface, and can
-//! change in any release.
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
 //!
 //! Like the state machine, it has no task, lock, clock or disk. The node's *shell* reports events to a
 //! [`Scheduler`], and carries out what [`Scheduler::ready`] and [`Waiters::woken`] return. Times are

@@ -1,5 +1,8 @@
 //! The rules of a record, as a pure and deterministic state machine.
 //!
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
+//!
 //! A caller *acquires* a record named by (scope, key), runs its action under a lease, and
 //! *completes* the record with the result. Every duplicate gets this result instead of running the
 //! action again. Every transition is a [`Command`] in a log [`Entry`]. The entry also carries the

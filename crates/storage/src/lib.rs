@@ -1,7 +1,7 @@
 //! The storage of a node: its Raft log and its state on disk. No other crate calls RocksDB.
 //!
-//! **This crate is internal to the `tenure` binary.** Its released exports stay, but they are not a
-//! library for applications: use `tenure-client` or `tenure-testing`.
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
 //!
 //! A node has two databases. The *log* has a write-ahead log of its own and is synced: one sync
 //! covers many appends, and no entry is acknowledged before its sync. The *state* has no

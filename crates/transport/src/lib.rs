@@ -1,5 +1,8 @@
 //! Connections that carry frames. Clients use them to reach nodes, and nodes to reach each other.
 //!
+//! **This crate is internal to Tenure.** Its interface promises nothing, and can change in any release.
+//! Applications use `tenure-client`, `tenure-idempotency` or `tenure-testing`.
+//!
 //! A [`Dialler`] makes connections and a [`Listener`] accepts them: over TCP ([`Tcp`]), in memory
 //! ([`Memory`]), or over simulated links. Any of them can be encrypted ([`tls`]). Every connection
 //! begins with a handshake (`tenure_api::handshake`) and then carries frames ([`wire`]). A
