@@ -3,6 +3,7 @@
 //! The commands and the Rust client read each kind only here. The clients in other languages are
 //! tested against the same cases, in `tests/input.json`.
 
+use std::char::REPLACEMENT_CHARACTER;
 use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
@@ -22,15 +23,13 @@ pub struct NotText {
 /// # Errors
 /// [`NotText`] for another encoding, and for a NUL.
 pub fn text(file: &[u8]) -> Result<String, NotText> {
-    let mut text = String::with_capacity(file.len());
-    for character in characters(file) {
-        match character {
-            None | Some('\0') => return Err(NotText { line: text.matches('\n').count() + 1 }),
-            Some(BYTE_ORDER_MARK) if text.is_empty() || text.ends_with('\n') => {}
-            Some(character) => text.push(character),
-        }
+    let (text, is_damaged) = decode(file);
+    let is_bad =
+        |line: &str| line.contains('\0') || is_damaged && line.contains(REPLACEMENT_CHARACTER);
+    if let Some(index) = text.split('\n').position(is_bad) {
+        return Err(NotText { line: index + 1 });
     }
-    Ok(text)
+    Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches(BYTE_ORDER_MARK)).collect())
 }
 
 /// A PEM file in the strict form that parsers expect. They skip a block whose first line is
@@ -38,36 +37,15 @@ pub fn text(file: &[u8]) -> Result<String, NotText> {
 /// blocks may have any encoding.
 #[must_use]
 pub fn pem(file: &[u8]) -> String {
-    let text: String = characters(file).flatten().filter(|c| *c != BYTE_ORDER_MARK).collect();
+    let text = decode(file).0.replace([BYTE_ORDER_MARK, REPLACEMENT_CHARACTER], "");
     let text = text.replace("----------BEGIN ", "-----\n-----BEGIN ");
     text.lines().map(str::trim).filter(|line| !line.is_empty()).flat_map(|l| [l, "\n"]).collect()
 }
 
-/// The characters of a file, with `\n` for each line end, and None for what cannot be decoded.
-fn characters(file: &[u8]) -> impl Iterator<Item = Option<char>> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = file.as_chunks();
-        let decoded = char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok);
-        decoded.chain(odd.iter().map(|_| None)).collect()
-    };
-    let decoded: Vec<Option<char>> = match file {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => file
-            .utf8_chunks()
-            .flat_map(|chunk| {
-                chunk.valid().chars().map(Some).chain(chunk.invalid().first().map(|_| None))
-            })
-            .collect(),
-    };
-    let mut before = None;
-    decoded.into_iter().filter_map(move |character| {
-        match (std::mem::replace(&mut before, character), character) {
-            (Some('\r'), Some('\n')) => None,
-            (_, Some('\r')) => Some(Some('\n')),
-            _ => Some(character),
-        }
-    })
+/// The text with `\n` for each line end, and whether invalid bytes were replaced in it.
+fn decode(file: &[u8]) -> (String, bool) {
+    let (text, _, is_damaged) = encoding_rs::UTF_8.decode(file);
+    (text.replace("\r\n", "\n").replace('\r', "\n"), is_damaged)
 }
 
 /// A single value without the white space and byte order mark around it.
@@ -222,6 +200,11 @@ mod tests {
         for (hex, line) in cases().not_text {
             assert_eq!(text(&bytes(&hex)), Err(NotText { line }), "{hex}");
         }
+    }
+
+    #[test]
+    fn a_replacement_character_that_the_file_really_has_is_text() {
+        assert_eq!(text("a\u{fffd}".as_bytes()).unwrap(), "a\u{fffd}");
     }
 
     #[test]

@@ -4,9 +4,12 @@
 //! output, written before the next line is read. This documents the rules of a record, and tests
 //! them.
 
-use std::io::{BufRead, Cursor, Read, Write};
+use std::io::{self, BufRead, BufReader, Read as _, Write};
+use std::mem;
 
 use anyhow::Context;
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use serde::Serialize;
 use tenure_api::erase::{EraseRequest, EraseWhat};
 use tenure_api::frame::Decided;
@@ -43,29 +46,27 @@ const STEPS: [&str; 16] = [
 ///
 /// # Errors
 /// When `input` or `output` fails.
-pub(crate) fn run(mut input: impl BufRead, output: impl Write) -> anyhow::Result<bool> {
-    // UTF-16 and CR line ends come from files, for whose end nobody has to wait.
-    let start = input.fill_buf().context("cannot read a line")?;
-    let is_utf16 = matches!(start, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
-    if is_utf16 || (!start.contains(&b'\n') && start.windows(3).any(|three| three == b"}\r{")) {
-        let mut file = Vec::new();
-        input.read_to_end(&mut file).context("cannot read the input")?;
-        return answer_lines(Cursor::new(tenure_api::input::text(&file)?), output);
-    }
-    answer_lines(input, output)
-}
-
-fn answer_lines(mut input: impl BufRead, mut output: impl Write) -> anyhow::Result<bool> {
+pub(crate) fn run(mut input: impl BufRead, mut output: impl Write) -> anyhow::Result<bool> {
+    // Invalid UTF-8 reaches the JSON parser, which refuses it. Invalid UTF-16 becomes U+FFFD.
+    let mark = Encoding::for_bom(input.fill_buf().context("cannot read a line")?);
+    let is_transcoded = mark.is_some_and(|(encoding, _)| encoding != UTF_8);
+    let decoded = DecodeReaderBytesBuilder::new().utf8_passthru(true).build(input);
     let counters = Counters { version: ClusterVersion::NEWEST, ..Counters::default() };
     let mut replay = Replay { counters, ..Replay::default() };
-    let mut line = Vec::new();
-    while let Some(fits) = next_line(&mut input, &mut line).context("cannot read a line")? {
+    let (mut bytes, mut last) = (BufReader::new(decoded).bytes(), 0);
+    while let Some(line) = next_line(&mut bytes, &mut last).context("cannot read a line")? {
+        replay.line += 1;
         let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
-        if fits && text.trim_ascii().is_empty() {
-            replay.line += 1;
+        let text = if line.len() > LINE_BYTES {
+            Err(format!("the line has more than {LINE_BYTES} bytes"))
+        } else if is_transcoded && String::from_utf8_lossy(text).contains('\u{fffd}') {
+            Err(format!("line {} is not UTF-16 text: save the file as UTF-8", replay.line))
+        } else if text.trim_ascii().is_empty() {
             continue;
-        }
-        let answer = replay.answer(fits.then_some(text))?;
+        } else {
+            Ok(text)
+        };
+        let answer = replay.answer(text)?;
         output
             .write_all(&answer)
             .and_then(|()| output.flush())
@@ -74,19 +75,23 @@ fn answer_lines(mut input: impl BufRead, mut output: impl Write) -> anyhow::Resu
     Ok(replay.malformed == 0)
 }
 
-/// Reads the next line into `line`. Returns false if it was longer than [`LINE_BYTES`] and was
-/// skipped, and none at the end.
-fn next_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> std::io::Result<Option<bool>> {
-    line.clear();
-    let limit = LINE_BYTES as u64 + 1;
-    if input.by_ref().take(limit).read_until(b'\n', line)? == 0 {
-        return Ok(None);
+/// The next line, which ends with LF, CR or both. A line that is too long is cut one byte after
+/// [`LINE_BYTES`]. `last` is the last byte read, because waiting for an LF would delay the answer.
+fn next_line(
+    bytes: impl Iterator<Item = io::Result<u8>>,
+    last: &mut u8,
+) -> io::Result<Option<Vec<u8>>> {
+    let mut line = Vec::new();
+    for byte in bytes {
+        let byte = byte?;
+        match (mem::replace(last, byte), byte) {
+            (b'\r', b'\n') => {}
+            (_, b'\r' | b'\n') => return Ok(Some(line)),
+            _ if line.len() <= LINE_BYTES => line.push(byte),
+            _ => {}
+        }
     }
-    let fits = line.last() == Some(&b'\n') || line.len() <= LINE_BYTES;
-    if !fits {
-        input.skip_until(b'\n')?;
-    }
-    Ok(Some(fits))
+    Ok((!line.is_empty()).then_some(line))
 }
 
 /// What a line requests.
@@ -122,13 +127,9 @@ struct Replay {
 }
 
 impl Replay {
-    /// The answer to the next line, with a line break. `None` means that the line was too long.
-    fn answer(&mut self, line: Option<&[u8]>) -> anyhow::Result<Vec<u8>> {
-        self.line += 1;
-        let read = line.ok_or_else(|| Refusal::InvalidArgument {
-            field: None,
-            reason: format!("the line has more than {LINE_BYTES} bytes"),
-        });
+    /// The answer to a line, or to the reason why it cannot be read. It ends with a line break.
+    fn answer(&mut self, line: Result<&[u8], String>) -> anyhow::Result<Vec<u8>> {
+        let read = line.map_err(|reason| Refusal::InvalidArgument { field: None, reason });
         match read.and_then(|line| self.read(line)) {
             Ok((stamp_ms, step)) => self.run(stamp_ms, step),
             Err(refusal) => {
@@ -297,6 +298,39 @@ mod tests {
         let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for file in [marked.as_bytes(), wide.as_slice(), plain.replace('\n', "\r").as_bytes()] {
             assert_eq!(replay(file), replay(plain.as_bytes()));
+        }
+    }
+
+    #[test]
+    fn invalid_text_in_a_key_is_refused_and_the_next_line_is_answered() {
+        let [before, after] = [
+            "\u{feff}{\"at\":1,\"get\":{\"scope\":\"s\",\"key\":\"",
+            "\"}}\n{\"at\":2,\"tick\":{}}\n",
+        ];
+        let narrow = |key: &[u8]| replay(&[before.as_bytes(), key, after.as_bytes()].concat());
+        let units = before.encode_utf16().chain([0xd800]).chain(after.encode_utf16());
+        let wide = replay(&Vec::from_iter(units.flat_map(u16::to_le_bytes)));
+        assert!(wide[0].to_string().contains("line 1 is not UTF-16 text"), "{wide:?}");
+        for answers in [wide, narrow(b"\xe9")] {
+            assert_eq!([&answers[0]["status"], &answers[1]["status"]], [400, 200]);
+        }
+        assert_eq!(narrow("\u{fffd}".as_bytes()), narrow(b"k"));
+    }
+
+    #[test]
+    fn a_line_is_answered_before_more_input_is_read() {
+        struct Broken;
+        impl io::Read for Broken {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                Err(io::ErrorKind::BrokenPipe.into())
+            }
+        }
+        let line = "\u{feff}{\"at\":1,\"tick\":{}}\r";
+        let wide: Vec<u8> = line.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for input in [line.as_bytes(), &wide] {
+            let mut output = Vec::new();
+            run(BufReader::new(input.chain(Broken)), &mut output).unwrap_err();
+            assert!(output.starts_with(b"{\"status\":200"));
         }
     }
 
