@@ -307,7 +307,16 @@ fn external_crates_are_used_only_where_allowed() {
 
 #[test]
 fn the_state_machine_is_pure() {
-    let allowed = ["bincode", "crc32c", "serde", "serde_bytes", "sha2", "subtle", "thiserror"];
+    let allowed = [
+        "bincode",
+        "crc32c",
+        "data-encoding",
+        "serde",
+        "serde_bytes",
+        "sha2",
+        "subtle",
+        "thiserror",
+    ];
     for dependency in &dependencies()["tenure-state-machine"] {
         assert!(allowed.contains(&dependency.as_str()), "no I/O, clock or log: {dependency}");
     }

@@ -32,7 +32,21 @@ fn first_of_three(ports: &Ports, data_dir: &str) -> Vec<String> {
 #[test]
 fn a_node_is_ready_for_its_manager_before_there_is_a_leader() {
     let dir = tempfile::tempdir().unwrap();
-    let manager = UnixDatagram::bind(dir.path().join("notify")).unwrap();
+    let file = dir.path().join("notify");
+    notifies(&UnixDatagram::bind(&file).unwrap(), file.to_str().unwrap());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_manager_may_listen_at_an_abstract_socket() {
+    use std::os::linux::net::SocketAddrExt as _;
+    let name = format!("tenure-test-{}", std::process::id());
+    let address = std::os::unix::net::SocketAddr::from_abstract_name(&name).unwrap();
+    notifies(&UnixDatagram::bind_addr(&address).unwrap(), &format!("@{name}"));
+}
+
+fn notifies(manager: &UnixDatagram, socket: &str) {
+    let dir = tempfile::tempdir().unwrap();
     manager.set_read_timeout(Some(STARTS)).unwrap();
     let notification = || {
         let mut taken = [0; 64];
@@ -42,13 +56,13 @@ fn a_node_is_ready_for_its_manager_before_there_is_a_leader() {
     let ports = Ports::draw();
     let flags = first_of_three(&ports, dir.path().join("1").to_str().unwrap());
     let mut node = tenure(&["server"]);
-    node.args(flags).env("NOTIFY_SOCKET", dir.path().join("notify"));
+    node.args(flags).env("NOTIFY_SOCKET", socket);
     let mut node = Process::start(&mut node);
-    assert_eq!(notification(), "READY=1");
+    assert_eq!(notification(), "READY=1\n");
     assert_eq!(get(&ports.http(1), "/livez").unwrap().status, 200);
     assert_eq!(get(&ports.http(1), "/readyz").unwrap().status, 503);
     node.signal(Signal::TERM);
-    assert_eq!(notification(), "STOPPING=1");
+    assert_eq!(notification(), "STOPPING=1\n");
     assert_eq!(node.ends_within(STARTS).code(), Some(0));
 }
 

@@ -3,6 +3,7 @@
 //! Records hold these hashes, so they must never change. Otherwise a retry after an upgrade would
 //! look like another request.
 
+use data_encoding::HEXLOWER;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use memchr::memmem;
@@ -54,7 +55,7 @@ fn of_request(parts: &Parts, target: &str, rest: &[&[u8]]) -> Result<Fingerprint
         hash.update(length(part));
         hash.update(part);
     }
-    Fingerprint::new(hex(&hash.finalize()))
+    Fingerprint::new(HEXLOWER.encode(&hash.finalize()))
 }
 
 /// Each part follows its length, so that different requests never give the same bytes.
@@ -64,7 +65,7 @@ fn length(part: &[u8]) -> [u8; 8] {
 
 /// The hash of what a user's function has made of a request.
 pub(crate) fn of_identity(identity: &[u8]) -> Result<Fingerprint, Invalid> {
-    Fingerprint::new(hex(&Sha256::digest(identity)))
+    Fingerprint::new(HEXLOWER.encode(&Sha256::digest(identity)))
 }
 
 /// The boundary of a multipart request.
@@ -85,12 +86,7 @@ fn after<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
 
 /// The hash of a principal, which is part of a scope.
 pub(crate) fn of_principal(principal: &str) -> String {
-    hex(&Sha256::digest(principal.as_bytes()))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+    HEXLOWER.encode(&Sha256::digest(principal.as_bytes()))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use http::{HeaderMap, HeaderName};
 use tenure_client::Invalid;
 use tenure_idempotency::REQUEST_BYTES;
@@ -92,13 +93,7 @@ pub enum Encoding {
 impl Encoding {
     fn decode(self, text: &str) -> Option<Vec<u8>> {
         match self {
-            Self::Hex => {
-                let digit = |digit: &u8| char::from(*digit).to_digit(16);
-                let byte = |pair: &[u8]| {
-                    u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok()
-                };
-                text.as_bytes().chunks(2).map(byte).collect()
-            }
+            Self::Hex => HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok(),
             Self::Base64 => {
                 let text = text.trim_end_matches('=');
                 STANDARD_NO_PAD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text)).ok()

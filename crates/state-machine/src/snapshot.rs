@@ -10,6 +10,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use crate::access::{Access, Tombstones};
@@ -164,7 +165,7 @@ pub fn sha256_hex(bytes: &[u8]) -> String {
 /// Bytes as hex digits.
 #[must_use]
 pub fn hex(digest: &[u8]) -> String {
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(digest)
 }
 
 /// Writes a snapshot of a state in memory to `sink`.

@@ -2,12 +2,8 @@
 
 /// Quotes a word for a shell, if necessary.
 pub(crate) fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
+    // Quoting fails only for a NUL, which is allowed here.
+    shlex::Quoter::new().allow_nul(true).quote(word).unwrap_or_default().into_owned()
 }
 
 /// The flags by which a client reaches its cluster. None of them holds a secret.
@@ -46,10 +42,13 @@ mod tests {
 
     #[test]
     fn commands_can_be_pasted_into_a_shell() {
-        assert_eq!(quoted("--bootstrap"), "--bootstrap");
-        assert_eq!(quoted("1=127.0.0.1:7601,127.0.0.1:7701"), "1=127.0.0.1:7601,127.0.0.1:7701");
-        assert_eq!(quoted("a b"), "'a b'");
-        assert_eq!(quoted("it's"), r"'it'\''s'");
-        assert_eq!(quoted(""), "''");
+        assert_eq!(quoted("127.0.0.1:7601"), "127.0.0.1:7601");
+        for word in ["1=a:1,b:2", "a b", "it's", "", "$HOME `id` \\ \" !", "{a,b}", "~", "*", "é\n"]
+        {
+            let script = format!("printf '%s|' {}", quoted(word));
+            let printed =
+                std::process::Command::new("bash").args(["-c", &script]).output().unwrap();
+            assert_eq!(String::from_utf8(printed.stdout).unwrap(), format!("{word}|"));
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! The claim of a receipt's row, and the store of its result, in each dialect.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use futures_util::future::BoxFuture;
 use tenure_state_machine::{Fingerprint, Name, Payload};
 
@@ -135,7 +135,7 @@ impl<'a> Attempt<'a> {
         payload: Option<&'c Payload>,
     ) -> BoxFuture<'c, Result<bool, ReceiptError>> {
         Box::pin(async move {
-            let result = hex(payload.map_or(&[][..], Payload::body));
+            let result = HEXLOWER.encode(payload.map_or(&[][..], Payload::body));
             let updated = self.update::<A>(tx, &result, payload.and_then(Payload::kind)).await;
             updated.map_err(|failed| failed.map_or_else(unexpected_rows, ReceiptError::of))
         })
@@ -198,16 +198,11 @@ impl<'a> Attempt<'a> {
     }
 }
 
-fn hex(bytes: impl AsRef<[u8]>) -> String {
-    let mut hex = String::with_capacity(2 * bytes.as_ref().len());
-    for byte in bytes.as_ref() {
-        // A write to a string does not fail.
-        let _ = write!(hex, "{byte:02x}");
-    }
-    hex
+fn hex(text: &str) -> String {
+    HEXLOWER.encode(text.as_bytes())
 }
 
+/// MySQL gives upper case.
 fn unhex(hex: &str) -> Option<Vec<u8>> {
-    let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-    (0..hex.len()).step_by(2).map(byte).collect()
+    HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok()
 }

@@ -1,7 +1,6 @@
 //! The fingerprint of a value that is the same in every language.
 
-use std::fmt::Write as _;
-
+use data_encoding::HEXLOWER;
 use serde::Serialize;
 use serde::ser::Error as _;
 use serde_json::{Error, Value};
@@ -32,10 +31,7 @@ const INTEGER_MAX: u64 = (1 << 53) - 1;
 /// [`CodecError`] for a value that has no such form: NaN, an infinity, an integer beyond
 /// ±(2⁵³ − 1), a map whose keys are not text, or `Some` of a null.
 pub fn portable_fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<Fingerprint, CodecError> {
-    let mut hex = String::new();
-    for byte in Sha256::digest(canonical(value)?) {
-        let _ = write!(hex, "{byte:02x}");
-    }
+    let hex = HEXLOWER.encode(&Sha256::digest(canonical(value)?));
     let Ok(fingerprint) = Fingerprint::new(hex) else { unreachable!("a SHA-256 is a fingerprint") };
     Ok(fingerprint)
 }

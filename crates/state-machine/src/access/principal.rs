@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::{Deserialize, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 
@@ -112,16 +113,13 @@ impl Principal {
     /// Reads the hash of a secret. None unless it is 64 hex digits.
     #[must_use]
     pub fn from_hex(id: CredentialId, hex: &str) -> Option<Self> {
-        let digit = |digit: u8| u8::try_from(char::from(digit).to_digit(16)?).ok();
-        let (pairs, []) = hex.as_bytes().as_chunks() else { return None };
-        let bytes = pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?));
-        Some(Self { id, hash: bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()? })
+        Some(Self { id, hash: HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok()?.try_into().ok()? })
     }
 
     /// The hash of the secret, as 64 hex digits.
     #[must_use]
     pub fn hex(&self) -> String {
-        self.hash.iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(&self.hash)
     }
 
     fn of(id: CredentialId, secret: &str) -> Self {
