@@ -7,6 +7,7 @@
 mod answer;
 mod encode;
 mod environment;
+mod messages;
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -95,7 +96,7 @@ impl Collector {
 struct Poster {
     url: Url,
     environment: Environment,
-    resource: Vec<u8>,
+    resource: messages::Resource,
     process: Arc<ThisProcess>,
 }
 

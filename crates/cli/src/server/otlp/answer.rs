@@ -5,6 +5,9 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use hyper::Response;
 use hyper::header::RETRY_AFTER;
+use prost::Message as _;
+
+use super::messages::{ExportTraceServiceResponse, RpcStatus};
 
 /// The only statuses after which a batch may be sent again.
 const RETRYABLE: [u16; 4] = [429, 502, 503, 504];
@@ -34,16 +37,15 @@ pub(super) enum Answer {
 
 impl Answer {
     pub(super) fn of(address: &str, response: &Response<Bytes>, now: SystemTime) -> Self {
-        let (status, body) = (response.status(), response.body());
+        let (status, body) = (response.status(), response.body().as_ref());
         if status.is_success() {
-            // `ExportTraceServiceResponse.partial_success`.
-            let (_, partial) = field(body, 1).unwrap_or_default();
-            let (rejected, _) = field(partial, 1).unwrap_or_default();
-            let message = message(partial);
+            let partial =
+                ExportTraceServiceResponse::decode(body).unwrap_or_default().partial_success;
+            let (rejected, message) = (partial.rejected_spans, shortened(&partial.error_message));
             let is_whole = rejected == 0 && message.is_empty();
             return if is_whole { Self::Taken } else { Self::Partly { rejected, message } };
         }
-        let why = match message(body).as_str() {
+        let why = match shortened(&RpcStatus::decode(body).unwrap_or_default().message).as_str() {
             "" => format!("{address} answers {status}"),
             message => format!("{address} answers {status}: {message:?}"),
         };
@@ -59,40 +61,8 @@ impl Answer {
     }
 }
 
-/// The text of a partial success or of a `google.rpc.Status`: field 2 in both.
-fn message(bytes: &[u8]) -> String {
-    let (_, text) = field(bytes, 2).unwrap_or_default();
-    String::from_utf8_lossy(text).chars().take(MESSAGE_CHARS).collect()
-}
-
-/// A field of a protobuf message: its number if it is a varint, else its bytes.
-fn field(mut bytes: &[u8], wanted: u64) -> Option<(u64, &[u8])> {
-    loop {
-        let key = varint(&mut bytes)?;
-        let (number, length) = match key & 7 {
-            0 => (varint(&mut bytes)?, 0),
-            1 => (0, 8),
-            2 => (0, usize::try_from(varint(&mut bytes)?).ok()?),
-            5 => (0, 4),
-            _ => return None,
-        };
-        let value = bytes.split_off(..length)?;
-        if key >> 3 == wanted {
-            return Some((number, value));
-        }
-    }
-}
-
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *bytes.split_off_first()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
+fn shortened(message: &str) -> String {
+    message.chars().take(MESSAGE_CHARS).collect()
 }
 
 #[cfg(test)]
