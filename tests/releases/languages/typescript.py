@@ -9,7 +9,6 @@ from pathlib import Path
 from checkouts import ROOT, cached, output, source_of
 
 PACKAGE = ROOT / "clients/typescript"
-TSC = PACKAGE / "node_modules/.bin/tsc"
 FAST_TSC = PACKAGE / "scripts/tsc"
 
 
