@@ -98,7 +98,8 @@ def test_a_signal_at_any_call_leaves_no_heartbeat(wrapper: str) -> None:
                 sys.setprofile(None)
                 gc.enable()
             client._connections().drive(client._keeper.drain(time.monotonic() + PATIENCE))
-            assert is_idle(), traceback.format_tb(errors[-1].__traceback__)
+            # The manager forgets a lease only after the drain has seen its ending settle.
+            wait_for(is_idle, f"no heartbeat after {traceback.format_tb(errors[-1].__traceback__)}")
             if wrapper == "lock" and "acquire" in paths(node):
                 assert {"release", "withdraw"} & set(paths(node)), traceback.format_tb(
                     errors[-1].__traceback__
