@@ -19,9 +19,10 @@ MYPY = f"""
 [mypy]
 mypy_path = {LIBRARY}
 check_untyped_defs = True
+strict_optional = False
 follow_imports = skip
 ignore_missing_imports = True
-disable_error_code = name-defined, var-annotated, used-before-def, no-redef, union-attr
+disable_error_code = name-defined, var-annotated, used-before-def, no-redef
 [mypy-tenure.*]
 follow_imports = silent
 ignore_missing_imports = False
