@@ -412,7 +412,7 @@ mod tests {
 
 <!-- A test in network/src/observe/metrics.rs writes this page. -->
 
-Each node serves Prometheus metrics at `GET /metrics`. [The proxy](../use/proxy.md#running-it) and the
+Each node serves Prometheus metrics at `GET /metrics`. [The proxy](../use/proxy.md#run-the-proxy-in-production) and the
 [Spring Boot starter](../use/spring.md#health-and-metrics) have their own.
 
 | label | values |
