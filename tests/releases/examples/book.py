@@ -15,6 +15,8 @@ from checkouts import ROOT, script
 from examples.released import PAGES, SOURCE, Example, blocks, read, run
 
 TUTORIAL = "docs/use/start.md"
+# A short run only checks their types.
+SLOW_PAGES = ("docs/use/agents.md", "docs/use/locks.md", "docs/use/queues.md")
 DATABASE = "postgresql+psycopg://localhost/shop"
 NEEDED = ("docs", "tests/harness", "tests/observability", "clients/python/examples")
 
@@ -43,7 +45,8 @@ def examples() -> Iterator[Example]:
         for dialect in dialects:
             test = f"test_the_snippets_run[{Path(page).name}{dialect}]"
             name = page + dialect.replace("-", " on ")
-            yield Example(name, partial(run_test, test), is_slow=dialect == "-mysql")
+            is_slow = dialect == "-mysql" or page in SLOW_PAGES
+            yield Example(name, partial(run_test, test), is_slow)
     tutorial = partial(run_test, "test_the_tutorial_prints_what_it_shows")
     yield Example(TUTORIAL, tutorial, is_slow=True)
     chaos = partial(run_test, "test_the_tutorials_service_passes_the_manuals_chaos")

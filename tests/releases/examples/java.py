@@ -136,7 +136,7 @@ def check_settings(block: str, _: Path) -> None:
 
 def examples() -> Iterator[Example]:
     yield Example("docs/use/java.md", run_page)
-    yield Example(f"{CLIENT}/example", run_application)
+    yield Example(f"{CLIENT}/example", run_application, is_slow=True)
     for name, (file, _) in sources().items():
         yield Example(name, partial(check_compiles, file))
     for name, block in numbered("yaml", SPRING).items():

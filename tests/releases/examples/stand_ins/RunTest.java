@@ -25,7 +25,8 @@ final class RunTest {
               Tenure.class, cluster.client(),
               Path.class, Path.of(arguments[1]));
       test.invoke(
-          constructor.newInstance(), Stream.of(test.getParameterTypes()).map(values::get).toArray());
+          constructor.newInstance(),
+          Stream.of(test.getParameterTypes()).map(values::get).toArray());
     }
   }
 }
