@@ -25,3 +25,11 @@ func TestARunningClusterIsUsedWithoutABinaryAndLeftRunning(t *testing.T) {
 		t.Errorf("the duplicate got %q", got)
 	}
 }
+
+func TestRunningTakesTheValueOfAVariable(t *testing.T) {
+	own := tenuretest.Start(t, tenuretest.Running(""))
+	listed := tenuretest.Start(t, tenuretest.Running(own.Endpoints[0]+","+own.Endpoints[0]))
+	if len(listed.Endpoints) != 2 || listed.Endpoints[1] != own.Endpoints[0] {
+		t.Fatalf("the endpoints are %v", listed.Endpoints)
+	}
+}

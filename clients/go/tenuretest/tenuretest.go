@@ -53,7 +53,11 @@ func Binary(path string) Option { return func(o *options) { o.binary = path } }
 // Running uses the `tenure dev --test` at these HTTP addresses instead of starting one. That
 // cluster keeps running after the test, with its records, clock and faults. [Nodes] and [Binary]
 // are ignored, and RPCEndpoints stays empty.
-func Running(endpoints ...string) Option { return func(o *options) { o.running = endpoints } }
+// An argument can be a list with commas, or empty, as from an environment variable.
+func Running(endpoints ...string) Option {
+	listed := strings.FieldsFunc(strings.Join(endpoints, ","), func(r rune) bool { return r == ',' })
+	return func(o *options) { o.running = listed }
+}
 
 // Start starts an in-memory cluster on free loopback ports, and returns when it is ready. It
 // launches `tenure dev --test` as a child process, from [Binary], TENURE_BIN or the PATH, and fails
