@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 use tenure_client::AcquireAllOutcome;
 use tenure_network::AuditOutcome;
-use tenure_state_machine::{Acquire, All, Answer, Command, Transition};
+use tenure_state_machine::{Acquire, All, Answer, ClusterVersion, Command, Transition};
 use tenure_tests::{Cluster, Options, abandon, acquire, name, steady, token_of};
 
 use crate::long;
@@ -151,4 +151,17 @@ async fn an_operator_completes_only_the_request_with_the_expected_fingerprint() 
         let state = http.get(&format!("/v1/scopes/test/keys/{key}")).await.unwrap().json();
         assert_eq!(state["state"] == "complete", status == 200, "{state}");
     }
+}
+
+/// A restored backup keeps its version, and may have stuck leases.
+#[tokio::test]
+async fn an_operator_completes_a_lease_in_a_cluster_that_is_not_finalized() {
+    let old = Options { nodes: 1, max_version: ClusterVersion(7), ..Options::default() };
+    let cluster = Cluster::start_with(old).await;
+    let (caller, http) = (cluster.leader_caller().await, cluster.http(1));
+    let body = json!({"scope": "test", "key": "k", "lease_ms": 2});
+    let token = http.post("/v1/acquire", body).await.unwrap().json()["token"].clone();
+    caller.wait(&name("k"), 10_000).await.unwrap();
+    let body = json!({"scope": "test", "key": "k", "token": token, "reason": "r"});
+    assert_eq!(http.post("/v1/force_complete", body).await.unwrap().json()["outcome"], "completed");
 }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_state_machine::limits::{self, SLOTS};
-use tenure_state_machine::{Acquire, Attempt, ClusterVersion, Command, Holder, Name, Token};
+use tenure_state_machine::{Acquire, Attempt, Command, Holder, Name, Token};
 
 use crate::cause::Cause;
 use crate::frame::Ask;
@@ -57,12 +57,6 @@ pub enum Detail {
 }
 
 impl Extension {
-    /// The cluster version that an extended request needs.
-    #[must_use]
-    pub fn needs(&self) -> ClusterVersion {
-        Name::SLOTS_SINCE
-    }
-
     /// The name of the extended request in metrics and traces.
     #[must_use]
     pub fn operation(&self) -> &'static str {

@@ -74,7 +74,7 @@ impl<'a> Operation<'a> {
         let (priority, permission, audited, since) = match self {
             Self::AcquireSlot { acquire, .. } => (Other,  run(&acquire.name),  IfDenied, slots),
             Self::Withdraw { acquire, .. }    => (Holder, run(&acquire.name),  AsEnding, slots),
-            Self::CompleteIfExpired(complete) => (Holder, run(&complete.name), AsEnding, slots),
+            Self::CompleteIfExpired(complete) => (Holder, run(&complete.name), AsEnding, first),
             Self::Holder { name, .. }         => (Other,  read(name),          IfDenied, slots),
             Self::Plain(ask) => match ask {
                 Ask::Command { command, .. } => return Rules::of(command),
