@@ -60,7 +60,7 @@ pub(crate) enum Facts<'a> {
     /// A caller wants to send Raft messages.
     Sender { id: u64, founding: Option<Founding>, build: Option<&'a Build> },
     /// A process begins to act as node `id`, and another one does so at `rpc` already. Each has said
-    /// where its log ends, unless it is of an earlier build. The decision is about the newcomer.
+    /// where its log ends. The decision is about the newcomer.
     Copies { id: u64, rpc: &'a str, newcomer: Option<Reached>, running: Option<Reached> },
     /// All voters were called. A majority may have answered with another incarnation.
     Voters { foreign_majority: Option<Incarnation> },

@@ -176,10 +176,6 @@ async fn settle(
     };
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     match body.get("code").or(body.get("outcome")).and_then(Value::as_str) {
-        Some("not_found") => {
-            say("tenure: this node's version does not support the command. An admin can use \
-                `tenure complete`");
-        }
         Some("already_complete") => {
             say("tenure: the record was already complete, and its result is unchanged")
         }

@@ -76,7 +76,6 @@ async fn scrub(route: Route, index: u64) -> anyhow::Result<bool> {
         match answer.status {
             200 => {}
             429 | 503 => return Ok(false),
-            404 => return Err(anyhow!("node {id} cannot scrub: its build is too old")),
             _ => return Err(Refused { node: format!("node {id}"), problem: answer }.into()),
         }
         let scrubbed: Scrubbed = serde_json::from_slice(&answer.body)

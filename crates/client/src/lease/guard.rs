@@ -338,8 +338,8 @@ impl Lease {
 
     /// Ends the lease without a result: releases it, abandons it or lets it expire. The choice
     /// depends on `cause`, and on whether an earlier attempt may have run: see [`Cause`]. Returns
-    /// that choice, even if the token was stale and the record did not change. A cluster too old to
-    /// abandon lets the lease expire. Handles report [`Lost::Ended`] before anything is sent.
+    /// that choice, even if the token was stale and the record did not change.
+    /// Handles report [`Lost::Ended`] before anything is sent.
     ///
     /// # Errors
     /// [`CallError`]. Without an answer, it is retried in the background for the time of one lease.

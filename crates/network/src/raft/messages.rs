@@ -134,6 +134,7 @@ pub enum PeerAnswer {
         /// The records that clients of this node were granted in the last five minutes.
         first_attempts: u64,
         /// Whether the node would refuse acquires and completes as a leader, for lack of disk space.
+        /// Only 0.10.0 reads it.
         is_full: bool,
     },
     /// To [`PeerMessage::Report`].

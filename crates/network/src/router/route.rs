@@ -124,9 +124,9 @@ impl Router {
         deadlines: Deadlines,
     ) -> Result<Reply, Undecided> {
         let Admitted { ask, stopwatch, .. } = admitted;
-        // An older leader could not decode the command. But this node's cluster version may be out
-        // of date. So if the leader's build knows the command, the leader decides whether the
-        // cluster allows it.
+        // During an upgrade, the leader may be unable to decode the command. But this node's cluster
+        // version may be out of date. So if the leader's build knows the command, the leader
+        // decides whether the cluster allows it.
         let needed = admitted.operation().rules().since;
         if let Err(refused) = self.gate.check_needs(needed) {
             let knows = |build: Build| needed.0 <= build.max;
