@@ -223,6 +223,11 @@ pub enum Welcome {
     },
 }
 
+/// A frame is not a handshake.
+#[derive(Debug, thiserror::Error)]
+#[error("not a handshake")]
+pub struct Unreadable(#[source] serde_json::Error);
+
 /// Appends a handshake as a frame.
 pub fn push<T: Serialize>(bytes: &mut Vec<u8>, handshake: &T) {
     // This cannot fail: these types always have a JSON form.
@@ -234,9 +239,9 @@ pub fn push<T: Serialize>(bytes: &mut Vec<u8>, handshake: &T) {
 /// Reads the bytes of a frame as a handshake.
 ///
 /// # Errors
-/// If the frame is something else.
-pub fn read<T: DeserializeOwned>(frame: &[u8]) -> serde_json::Result<T> {
-    serde_json::from_slice(frame)
+/// [`Unreadable`].
+pub fn read<T: DeserializeOwned>(frame: &[u8]) -> Result<T, Unreadable> {
+    serde_json::from_slice(frame).map_err(Unreadable)
 }
 
 #[cfg(test)]

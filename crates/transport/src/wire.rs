@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use tenure_api::frame::FRAME_BYTES;
-use tenure_api::handshake::{self, HANDSHAKE_BYTES};
+use tenure_api::handshake::{self, HANDSHAKE_BYTES, Unreadable};
 use tenure_state_machine::codec::{self, DecodeError, EncodeError};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -44,7 +44,7 @@ pub enum Broken {
     Malformed(#[source] Arc<DecodeError>),
     /// The node sent bytes that are not a handshake of this protocol.
     #[error("this build cannot read the node's handshake")]
-    Ungreeted(#[source] Arc<serde_json::Error>),
+    Ungreeted(#[source] Arc<Unreadable>),
     /// The node did not answer within its own time limit, so this side gave up the connection.
     #[error("the node stopped responding")]
     Silent,
