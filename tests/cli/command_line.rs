@@ -429,7 +429,7 @@ fn dev_prints_its_nodes_reports_a_dead_one_and_restarts_with_the_same_data() {
     let command = nodes[2].command.join(" ");
     eventually("the dead child is reported with its command", STARTS, || {
         let said = std::fs::read_to_string(&errors).unwrap();
-        (said.contains("node 3") && said.contains(&command)).then_some(())
+        (said.contains("node 3") && said.replace('\'', "").contains(&command)).then_some(())
     });
     let (program, arguments) = nodes[2].command.split_first().unwrap();
     let mut again = Process::start(Command::new(program).args(arguments).stderr(Stdio::null()));

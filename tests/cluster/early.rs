@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenure_api::frame::{Ask, Reply};
-use tenure_state_machine::{Acquire, Answer, ClusterVersion, Command, Erase};
+use tenure_state_machine::{Acquire, Answer, Command, Erase};
 use tenure_tests::{Caller, Cluster, End, Options, acquire, complete, eventually, name, token_of};
 
 /// A cluster with a node in each of these regions. Node 1 leads, and stays the leader for some seconds
@@ -81,16 +81,11 @@ async fn of_five_voters_a_far_one_needs_the_leaders_neighbour() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_leader_answers_in_its_region_for_operators_and_for_older_builds() {
+async fn only_the_leader_answers_in_its_region_and_for_operators() {
     let erase = Command::Erase(Erase { name: name("k"), in_progress: true, not_after_ms: None });
-    let older = Options { max_version: ClusterVersion(4), ..Options::default() };
-    let cases = [
-        (["eu", "eu", "ap"], Options::default(), Command::Acquire(acquire("k"))),
-        (["eu", "us", "ap"], Options::default(), erase),
-        (["eu", "us", "ap"], older, Command::Acquire(acquire("k"))),
-    ];
-    join_all(cases.map(async |(regions, options, command)| {
-        let cluster = led_by_1(&regions, options).await;
+    let cases = [(["eu", "eu", "ap"], Command::Acquire(acquire("k"))), (["eu", "us", "ap"], erase)];
+    join_all(cases.map(async |(regions, command)| {
+        let cluster = led_by_1(&regions, Options::default()).await;
         let by_2 = caller(&cluster, 2).await;
         silence(&cluster, &[2, 3]);
         let answer = by_2.command(command).await;

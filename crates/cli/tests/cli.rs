@@ -354,7 +354,7 @@ fn a_backup_whose_end_cannot_be_written_is_an_error() {
             "version": {"build": "0", "min": 1, "max": 1},
             "members": [{"id": 1, "http": address, "rpc": "", "role": "leader"}],
         });
-        vec![(200, status.to_string()), absent(), (200, "no line ends here".to_owned())]
+        vec![(200, status.to_string()), (200, "no line ends here".to_owned())]
     });
     let mut save = tenure(&["backup", "save", "-", "--endpoints", &address]);
     let output = save.stdout(fs::File::create("/dev/full").unwrap()).output().unwrap();
@@ -381,35 +381,19 @@ fn a_backup_is_not_taken_from_a_follower_that_is_cut_off() {
                 {"id": 2, "http": leader, "rpc": "", "role": "leader"},
             ])
         };
-        let leader = node(|own| {
-            vec![cluster(2, "leader", &members(own, 60_000)), absent(), (200, "new".to_owned())]
-        });
-        vec![cluster(1, "follower", &members(&leader, 0)), absent(), (200, "old".to_owned())]
+        let leader =
+            node(|own| vec![cluster(2, "leader", &members(own, 60_000)), (200, "new".to_owned())]);
+        let not_relayed = (503, json!({"code": "no_leader"}).to_string());
+        vec![cluster(1, "follower", &members(&leader, 0)), not_relayed, (200, "old".to_owned())]
     });
     let output = output(&["backup", "save", "-", "--endpoints", &address]);
     assert_eq!(output.stdout, b"new", "{output:?}");
 }
 
-/// The answer to the read that shows a majority.
-fn absent() -> (u16, String) {
-    (404, json!({"code": "absent"}).to_string())
-}
-
-#[test]
-fn a_backup_is_not_taken_from_an_older_node_without_a_majority() {
-    let no_leader = (503, json!({"code": "no_leader"}).to_string());
-    let address = node(|own| {
-        let members = json!([{"id": 1, "http": own, "rpc": "", "role": "leader"}]);
-        vec![cluster(1, "leader", &members), no_leader, (200, "old".to_owned())]
-    });
-    let output = output(&["backup", "save", "-", "--endpoints", &address]);
-    assert_eq!((output.status.code(), &*output.stdout), (Some(8), &b""[..]), "{output:?}");
-}
-
 #[test]
 fn a_backup_is_saved_through_a_forwarded_port() {
     let members = json!([{"id": 1, "http": "127.0.0.1:1", "rpc": "", "role": "leader"}]);
-    let address = node(|_| vec![cluster(1, "leader", &members), absent(), (200, "all".to_owned())]);
+    let address = node(|_| vec![cluster(1, "leader", &members), (200, "all".to_owned())]);
     let output = output(&["backup", "save", "-", "--endpoints", &address]);
     assert_eq!(output.stdout, b"all", "{output:?}");
 }
