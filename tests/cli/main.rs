@@ -30,6 +30,7 @@ mod lost_log;
 mod metrics;
 mod mistakes;
 mod openapi;
+mod refusals;
 mod restore;
 mod run;
 mod secured;

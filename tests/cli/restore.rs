@@ -296,6 +296,9 @@ fn each_restore_comes_after_the_one_before_whatever_its_backup() {
         assert!(now.0 > before.0 && now.1 > before.1, "{now:?} after {before:?}");
         before = now;
         assert_eq!(save(step), 0);
+        if step == 3 {
+            assert_eq!(save(0), 0, "it replaces the backup that it was restored from");
+        }
     }
 }
 
@@ -327,6 +330,7 @@ fn an_empty_cluster_does_not_prune_the_backups_of_the_one_that_it_replaced() {
     let alone = format!("1={},{}", node.http, node.rpc);
     let flags = ["--bootstrap", &alone, "--cluster-id", &cluster_id];
     let _empty = serve(&node, &directory.path().join("data"), &flags);
+    assert!(save(&old(2), &[]).2.contains("Choose another file"));
     assert_eq!(save(&old(3), &[]).0, 0);
     let (code, _, err) = save(directory.path(), &["--keep", "1"]);
     assert_eq!((code, [1, 2, 3].map(|day| old(day).exists())), (0, [true, true, false]), "{err}");
@@ -353,6 +357,7 @@ fn a_backup_is_current_or_says_that_it_is_stale() {
     let list = ["list", "mail", "--endpoints", &node.rpc, "--deadline"];
     assert_eq!(run(&[&list[..], &["1s"]].concat()).1["code"], "no_leader");
     assert_eq!(run(&[&list[..], &["30s", "--stale"]].concat()).1["records"][0]["key"], "k");
+    fs::remove_file(&file).unwrap();
     let (code, saved, err) = run(&[&save[..], &["--stale"]].concat());
     assert_eq!((code, &saved["stale"], &saved["records"]), (0, &json!(true), &json!(1)), "{err}");
     assert_eq!(run(&["backup", "verify", text(&file)]).1, saved);

@@ -1,6 +1,7 @@
 //! `tenure backup`: saves the state of a running cluster into a file, and checks and lists such
 //! files.
 
+mod previous;
 mod save;
 mod series;
 mod target;
@@ -54,6 +55,9 @@ enum Action {
     /// The backup contains every write that was acknowledged before the command started. If a
     /// majority of the voters cannot confirm that, the command fails and leaves any existing file
     /// unchanged.
+    ///
+    /// The command replaces an existing file only if it is empty, or is an older backup of this cluster.
+    /// A stale backup replaces only a stale one.
     Save {
         /// Output file, or `-` for standard output (whose reader must not stall for 10 s or more)
         file: PathBuf,

@@ -57,8 +57,17 @@ impl Origin {
     }
 
     /// Whether this is `other`, or was restored after it.
-    fn supersedes(&self, other: &Self) -> bool {
+    pub(crate) fn supersedes(&self, other: &Self) -> bool {
         self == other || (self.cluster_id == other.cluster_id && self.generation > other.generation)
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(id) = &self.cluster_id {
+            write!(f, "cluster {id}, ")?;
+        }
+        write!(f, "incarnation {}", self.incarnation())
     }
 }
 
@@ -83,10 +92,7 @@ struct Backup {
 impl fmt::Display for Backup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
-            Ok(origin @ Origin { cluster_id: Some(id), .. }) => {
-                write!(f, "{}  cluster {id}, incarnation {}", self.name, origin.incarnation())
-            }
-            Ok(origin) => write!(f, "{}  incarnation {}", self.name, origin.incarnation()),
+            Ok(origin) => write!(f, "{}  {origin}", self.name),
             Err(reason) => write!(f, "{}  unreadable: {reason}", self.name),
         }
     }

@@ -66,6 +66,13 @@ impl<R: Read> Reader<R> {
         &self.counters
     }
 
+    /// As [`Summary::is_stale`], which is known from the beginning.
+    #[must_use]
+    pub fn is_stale(&self) -> bool {
+        let at_end = || self.summary.as_ref().is_some_and(|summary| summary.is_stale);
+        self.file.as_ref().map_or_else(at_end, |file| file.is_stale)
+    }
+
     /// How many bytes of the file were read.
     #[must_use]
     pub fn position(&self) -> u64 {

@@ -12,6 +12,7 @@ use serde_json::json;
 use tenure_api::gateway::{CONFIRM_HEADER, NODE_HEADER};
 use tenure_api::{ClusterStatus, Code, Member, MemberRole, SILENT_MS};
 
+use super::previous::Beginning;
 use super::target::Target;
 use super::{SHOWN_BYTES, check, describe, warn_of_stale};
 use crate::admin::members::{Endpoint, Refused, Route, exit_code_of};
@@ -33,6 +34,10 @@ pub(super) async fn run(
 ) -> anyhow::Result<ExitCode> {
     let name = || format!("cannot write {}", file.display());
     let mut target = Target::new(file).with_context(name)?;
+    if let Target::File(_) = target {
+        // Before the download, which may be long.
+        Beginning::in_file(file)?;
+    }
     let (route, headers) = match fetch(endpoints, keys, is_stale, &mut target).await? {
         Ok(fetched) => fetched,
         Err(error) => {
@@ -54,6 +59,7 @@ pub(super) async fn run(
             partial.file.rewind().with_context(name)?;
             let written = partial.file.try_clone().with_context(name)?;
             let (reader, summary) = check(file, Box::new(BufReader::new(written)))?;
+            Beginning::of(&reader).check_replaces(file)?;
             partial.finish(true).with_context(name)?;
             output::object(format, &describe(&reader, &summary))?;
         }

@@ -1,0 +1,87 @@
+//! Ordinary commands that would destroy, leak or miss something, and the similar ones that must work.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tenure_jepsen::cluster::Cluster;
+use tenure_jepsen::process::tenure;
+use tenure_jepsen::secured::Secured;
+
+/// A working directory, and the variables that reach a cluster.
+struct Desk {
+    folder: TempDir,
+    variables: Vec<(&'static str, String)>,
+}
+
+impl Desk {
+    fn new() -> Self {
+        Self { folder: tempfile::tempdir().unwrap(), variables: Vec::new() }
+    }
+
+    fn of(cluster: &Cluster) -> Self {
+        Self { variables: vec![("TENURE_ENDPOINTS", cluster.endpoints())], ..Self::new() }
+    }
+
+    fn admin_of(cluster: &Secured) -> Self {
+        let variables = vec![
+            ("TENURE_ENDPOINTS", cluster.ports.http(1)),
+            ("TENURE_CA", cluster.ca.display().to_string()),
+            ("TENURE_CREDENTIAL_FILE", cluster.credential_file.display().to_string()),
+        ];
+        Self { variables, ..Self::new() }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = tenure(&line.split(' ').collect::<Vec<_>>());
+        command.envs(self.variables.clone()).env("TENURE_OUTPUT", "json").current_dir(&self.folder);
+        command
+    }
+
+    fn ok(&self, line: &str) -> Value {
+        let output = self.command(line).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    fn refuses(&self, line: &str, why: &str) {
+        let output = self.command(line).output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(!output.status.success() && said.contains(why), "{line}: {said}");
+    }
+
+    /// As [`Desk::refuses`], and `file` is unchanged.
+    fn spares(&self, file: &str, line: &str, why: &str) {
+        let before = fs::read(self.path(file)).unwrap();
+        self.refuses(line, why);
+        assert_eq!(fs::read(self.path(file)).unwrap(), before, "{line}");
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        self.folder.path().join(file)
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.path(file), text).unwrap();
+    }
+}
+
+#[test]
+fn a_backup_replaces_only_an_empty_file_or_an_older_backup_of_its_cluster() {
+    let (cluster, other) = (Cluster::of(1), Cluster::of(1));
+    let desk = Desk::of(&cluster);
+    desk.write("ca.key", "-----BEGIN PRIVATE KEY-----");
+    desk.spares("ca.key", "backup save ca.key", "cannot be read as a backup");
+    desk.write("backup", "");
+    for line in ["backup save backup --stale", "backup save backup --stale", "backup save backup"] {
+        desk.ok(line);
+    }
+    desk.ok("acquire s k");
+    assert_eq!(desk.ok("backup save backup")["records"], 1);
+    desk.spares("backup", "backup save backup --stale", "this one is stale");
+    let foreign = format!("backup save backup --endpoints {}", other.endpoints());
+    desk.spares("backup", &foreign, "holds a backup of cluster");
+}
