@@ -67,6 +67,11 @@ impl Operator {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
+    fn regenerate(&self, id: &str) {
+        fs::remove_file(self.folder.path().join(id)).unwrap();
+        self.json(&format!("credential generate {id} --out {id}"));
+    }
+
     fn write(&self, file: &str, text: &str) {
         fs::write(self.folder.path().join(file), text).unwrap();
     }
@@ -153,7 +158,7 @@ fn a_new_secret_rotates_and_a_conflict_changes_nothing() {
     let operator = Operator::admin_of(&cluster);
     operator.apply(WORKER, "");
     let rotate = |file: &str| {
-        operator.json("credential generate pay --out pay");
+        operator.regenerate("pay");
         assert_eq!(operator.apply(file, "")[0], "rotate credential pay");
     };
     operator.write("first", &operator.read("pay"));
@@ -168,7 +173,7 @@ fn a_new_secret_rotates_and_a_conflict_changes_nothing() {
     assert!(operator.refused(&file.replace(",mail", "")).contains("under a new id"));
     rotate(WORKER);
     rotate(WORKER);
-    operator.json("credential generate pay --out pay");
+    operator.regenerate("pay");
     assert!(operator.refused(&file).contains("4 secrets are still valid"));
     assert_eq!(operator.json("quota list")["quotas"], json!([]));
 

@@ -85,3 +85,43 @@ fn a_backup_replaces_only_an_empty_file_or_an_older_backup_of_its_cluster() {
     let foreign = format!("backup save backup --endpoints {}", other.endpoints());
     desk.spares("backup", &foreign, "holds a backup of cluster");
 }
+
+#[test]
+fn a_credential_replaces_only_an_empty_file_or_its_own_earlier_secret() {
+    let cluster = Secured::of(1);
+    let desk = Desk::admin_of(&cluster);
+    desk.write("other", "");
+    desk.ok("credential generate other --out other");
+    desk.spares("other", "credential generate other --out other", "other exists");
+    let id =
+        desk.ok("credential create --role reader --out own")["id"].as_str().unwrap().to_owned();
+    let rotate = |file| format!("credential rotate {id} --overlap 0s --out {file}");
+    desk.spares("other", &rotate("other"), &format!("does not hold credential {id}"));
+    // The refusal came before the rotation.
+    desk.ok("list --credential-file own");
+    desk.ok(&rotate("own"));
+    desk.ok("list --credential-file own");
+}
+
+#[test]
+fn a_redirected_secret_or_backup_is_private() {
+    let cluster = Secured::of(1);
+    let desk = Desk::admin_of(&cluster);
+    for (line, mode) in [
+        ("credential generate a", 0o600),
+        ("credential create --role reader", 0o600),
+        ("credential rotate admin --overlap 1h", 0o600),
+        ("backup save -", 0o600),
+        ("credential create --role reader --out elsewhere", 0o644),
+        ("credential list", 0o644),
+    ] {
+        let out = File::create(desk.path("out")).unwrap();
+        out.set_permissions(Permissions::from_mode(0o644)).unwrap();
+        assert!(desk.command(line).stdout(out).status().unwrap().success(), "{line}");
+        assert_eq!(
+            desk.path("out").metadata().unwrap().permissions().mode() & 0o777,
+            mode,
+            "{line}"
+        );
+    }
+}

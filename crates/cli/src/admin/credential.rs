@@ -1,6 +1,6 @@
 //! `tenure credential`: who may use the cluster, over HTTP.
 
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -8,13 +8,14 @@ use anyhow::Context as _;
 use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tenure_api::input::trim;
 use tenure_state_machine::access::{CredentialId, Principal};
 
 use super::nodes::{self, Nodes};
 use super::partial::Partial;
 use crate::common::durations::Millis;
 use crate::common::http::{self, Answer};
-use crate::common::input::warn_of_pattern;
+use crate::common::input::{read_text, warn_of_pattern};
 use crate::common::output::{self, Format, say};
 
 #[derive(Debug, clap::Args)]
@@ -42,7 +43,7 @@ enum Action {
         /// The credential's ID: 1 to 16 lower-case letters and digits
         #[arg(value_parser = CredentialId::new)]
         id: CredentialId,
-        /// Write it to a file that only you can read, instead of printing it. Replaces the file
+        /// Write it to a new file that only you can read, instead of printing it
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
@@ -87,8 +88,8 @@ enum Request {
         /// How long the old secret stays valid; 0s revokes it immediately
         #[arg(long, value_name = "DURATION")]
         overlap: Millis,
-        /// Write the credential to a file that only you can read, instead of printing it.
-        /// Overwrites the file
+        /// Write the credential to a file that only you can read, instead of printing it. An
+        /// existing file must be empty, or hold this credential
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
@@ -119,11 +120,13 @@ impl Request {
     /// The file for the credential, if there is one.
     fn out(&self) -> anyhow::Result<Option<Out>> {
         match self {
-            Self::Create { out: Some(path), .. } => Out::new(path, false).map(Some),
-            Self::Rotate { out: Some(path), .. } => Out::new(path, true).map(Some),
-            Self::Create { .. } | Self::Rotate { .. } | Self::List | Self::Revoke { .. } => {
+            Self::Create { out: Some(path), .. } => Out::new(path, None).map(Some),
+            Self::Rotate { id, out: Some(path), .. } => Out::new(path, Some(*id)).map(Some),
+            Self::Create { .. } | Self::Rotate { .. } => {
+                output::make_private(io::stdout())?;
                 Ok(None)
             }
+            Self::List | Self::Revoke { .. } => Ok(None),
         }
     }
 }
@@ -139,7 +142,10 @@ impl Args {
 }
 
 fn generate(id: CredentialId, out: Option<&Path>, format: Format) -> anyhow::Result<ExitCode> {
-    let out = out.map(|path| Out::new(path, true)).transpose()?;
+    let out = out.map(|path| Out::new(path, None)).transpose()?;
+    if out.is_none() {
+        output::make_private(io::stdout())?;
+    }
     // The generator of `rand::random` is cryptographically secure.
     let (_, text) = Principal::draw(id, &rand::random());
     let body = json!({ "id": id, "credential": text.as_str() }).to_string();
@@ -206,9 +212,20 @@ struct Out {
 }
 
 impl Out {
-    fn new(path: &Path, replaces: bool) -> anyhow::Result<Self> {
-        if !replaces && path.exists() {
-            anyhow::bail!("{} exists: choose another file", path.display());
+    /// The file may exist if it is empty, or holds a secret of the credential `rotated`.
+    fn new(path: &Path, rotated: Option<CredentialId>) -> anyhow::Result<Self> {
+        let (replaces, name) = (path.exists(), path.display());
+        let is_dispensable = |text: &str| {
+            text.is_empty() || Principal::from_text(text).is_ok_and(|it| Some(it.id) == rotated)
+        };
+        let may_replace =
+            path.is_file() && read_text(path).is_ok_and(|it| is_dispensable(trim(&it)));
+        if replaces && !may_replace {
+            let other = rotated.map(|id| format!(", and does not hold credential {id}"));
+            anyhow::bail!(
+                "{name} exists{}: choose another file, or delete it",
+                other.unwrap_or_default()
+            );
         }
         let partial =
             Partial::new(path).with_context(|| format!("cannot write {}", path.display()))?;

@@ -200,6 +200,9 @@ impl Args {
                 }
             });
         }
+        if credential.is_some() {
+            output::make_private(std::io::stdout())?;
+        }
         // After it, so that there always is an admin.
         begin.access.extend(revoke.into_iter().map(AccessChange::Revoke));
         let begun = target.restore(backup, &begin)?;

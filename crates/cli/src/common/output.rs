@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::os::fd::AsFd;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use comfy_table::Table;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FileType, Mode, fchmod, fstat};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use tenure_api::{Code, Content, Response};
@@ -40,6 +42,22 @@ pub(crate) fn write(bytes: &[u8]) -> anyhow::Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// Call this before a secret or a backup is written to `out`. If that is a regular file, which a shell
+/// creates readable for everyone, only its owner can read it afterwards.
+pub(crate) fn make_private(out: impl AsFd) -> io::Result<()> {
+    let mode = fstat(&out)?.st_mode;
+    let is_shared = Mode::from_raw_mode(mode).intersects(Mode::RWXG | Mode::RWXO);
+    if !is_shared || FileType::from_raw_mode(mode) != FileType::RegularFile {
+        return Ok(());
+    }
+    fchmod(&out, Mode::RUSR | Mode::WUSR).map_err(|error| {
+        io::Error::other(format!(
+            "other users can read the output file, and its mode cannot be changed ({error}): \
+             run `chmod 600` on the file first"
+        ))
+    })
 }
 
 /// Writes a line to standard output.

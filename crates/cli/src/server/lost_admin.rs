@@ -21,6 +21,7 @@ pub(crate) struct Args {
 impl Args {
     /// Prints the credential, and nothing else on standard output. Returns the exit code.
     pub(crate) fn run(&self) -> anyhow::Result<ExitCode> {
+        output::make_private(std::io::stdout())?;
         output::line(admin_socket::ask(&self.admin_socket)?)?;
         Ok(ExitCode::SUCCESS)
     }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::STREAM;
 use crate::admin::partial::Partial;
+use crate::common::output::make_private;
 
 /// Time for the reader of a pipe to take the last bytes.
 const DRAIN: Duration = Duration::from_secs(60);
@@ -50,6 +51,7 @@ impl Target {
                 "refusing to write a backup to a terminal: redirect the output",
             ));
         }
+        make_private(&out)?;
         let (copied, copy) = io::pipe()?;
         let checked = thread::Builder::new().spawn(move || {
             let mut reader = Reader::new(BufReader::new(copied))?;
