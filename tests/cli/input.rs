@@ -85,8 +85,6 @@ fn a_name_that_looks_like_a_list_or_a_pattern_is_warned_of() {
             "credential create --role worker:{mail,billing}",
             "is treated as one name, including its '{'",
         ),
-        ("lease policy pay|refund manual", "is treated as one name, including its '|'"),
-        ("quota set team-*/mail --records 1", "is treated as one name, including its '*'"),
         ("list team-*", "is not a wildcard"),
         ("erase mail --prefix alice/*", "is not a wildcard"),
     ] {

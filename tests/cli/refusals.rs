@@ -125,3 +125,43 @@ fn a_redirected_secret_or_backup_is_private() {
         );
     }
 }
+
+#[test]
+fn a_policy_or_a_quota_on_a_list_is_refused_unless_it_is_one_name() {
+    let cluster = Cluster::of(1);
+    let desk = Desk::of(&cluster);
+    let entry = "[[policy]]\nscope = 'c,d'\ntakeover = 'manual'\n";
+    desk.write("file", entry);
+    let lines =
+        ["lease policy a,b manual", "quota set a,b --records 1", "quota set a*/b --records 1"];
+    for line in lines.into_iter().chain(["apply file"]) {
+        desk.refuses(line, "is treated as one name");
+    }
+    assert_eq!(desk.ok("lease policies")["manual"], json!([]));
+    assert_eq!(desk.ok("quota list")["quotas"], json!([]));
+    for line in lines {
+        desk.ok(&format!("{line} --literal"));
+    }
+    desk.write("file", &format!("{entry}literal = true"));
+    desk.ok("apply file");
+    assert_eq!(desk.ok("lease policies")["manual"], json!(["a,b", "c,d"]));
+    desk.ok("quota rm a,b");
+}
+
+#[test]
+fn a_quota_keeps_the_limit_that_is_not_given() {
+    let cluster = Cluster::of(1);
+    let desk = Desk::of(&cluster);
+    desk.ok("quota set mail* --records 7 --per-second 8");
+    for (flags, limits) in [
+        ("--per-second 5", json!([null, 5])),
+        ("--records 200", json!([200, 5])),
+        ("--per-second none", json!([200, null])),
+    ] {
+        desk.ok(&format!("quota set mail {flags}"));
+        let quota = &desk.ok("quota list")["quotas"][0];
+        assert_eq!(json!([quota["records"], quota["per_second"]]), limits, "{flags}");
+    }
+    desk.ok("quota set mail --records none");
+    assert_eq!(desk.ok("quota list")["quotas"][0]["scope_prefix"], "mail");
+}

@@ -15,7 +15,7 @@ use super::nodes::{self, Nodes};
 use super::partial::Partial;
 use crate::common::durations::Millis;
 use crate::common::http::{self, Answer};
-use crate::common::input::{read_text, warn_of_pattern};
+use crate::common::input::{check_one_name, read_text};
 use crate::common::output::{self, Format, say};
 
 #[derive(Debug, clap::Args)]
@@ -102,7 +102,10 @@ impl Request {
             Self::Create { role, name, expires, .. } => {
                 let scopes = role.split_once(':').unwrap_or_default().1;
                 for scope in scopes.split(',').map(|scope| scope.trim().trim_end_matches('*')) {
-                    warn_of_pattern(scope, "separate scopes with commas");
+                    // Such a role allows too little, which its first request shows.
+                    if let Err(why) = check_one_name(scope) {
+                        say(format_args!("tenure: {why}: separate scopes with commas"));
+                    }
                 }
                 let expires_in_ms = expires.map(|Millis(ms)| ms);
                 let body = json!({ "role": role, "name": name, "expires_in_ms": expires_in_ms });

@@ -47,6 +47,9 @@ enum Action {
         /// auto: the next acquire takes an expired lease over; manual: only an operator ends it
         #[arg(value_parser = ["auto", "manual"])]
         steal: String,
+        /// Accept a name with spaces, commas or wildcards, and match it exactly
+        #[arg(long)]
+        literal: bool,
     },
     /// List the manual scopes and prefixes, and the exceptions to them
     Policies,
@@ -136,9 +139,12 @@ impl Complete {
 impl Args {
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let (path, body) = match self.action {
-            Action::Policy { scope, prefix, steal } => {
+            Action::Policy { scope, prefix, steal, literal } => {
                 let (name, value) =
                     crate::common::input::scopes(scope.as_deref(), prefix.as_deref());
+                if let Err(invalid) = crate::common::input::check_literal(value, literal) {
+                    return reply::print(format, Err(invalid.into()), "");
+                }
                 ("/v1/policies", Some(json!({ name: value, "steal": steal.to_lowercase() })))
             }
             Action::Policies => ("/v1/policies", None),

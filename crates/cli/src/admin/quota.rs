@@ -1,21 +1,25 @@
 //! `tenure quota`: how many records a scope may have, over HTTP.
 
 use std::process::ExitCode;
+use std::str::FromStr;
 
 use anyhow::Context as _;
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::nodes::{self, Nodes};
 use crate::common::http::Answer;
+use crate::common::input::check_literal;
 use crate::common::output::{self, Format};
+use crate::common::reply;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tenure quota set mail --records 100000 --per-second 500
   tenure quota set --prefix team-a/ --records 1000000     # shared by these scopes
+  tenure quota set mail --per-second none                 # keeps --records
   tenure quota list
   tenure quota rm mail
 
@@ -30,16 +34,19 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Set or replace the quota of a scope
+    /// Set a scope's quota; a limit that you omit keeps its value
     Set {
         #[command(flatten)]
         of: Scopes,
-        /// Maximum number of records
+        /// Maximum number of records, or none
         #[arg(long, value_name = "N", required_unless_present = "per_second")]
-        records: Option<u64>,
-        /// Maximum new records per second; also the burst size
+        records: Option<Limit>,
+        /// Maximum new records per second, or none; also the burst size
         #[arg(long, value_name = "N")]
-        per_second: Option<u64>,
+        per_second: Option<Limit>,
+        /// Accept a name with spaces, commas or wildcards, and match it exactly
+        #[arg(long)]
+        literal: bool,
     },
     /// List the quotas and their usage
     List,
@@ -67,30 +74,32 @@ impl Scopes {
     }
 }
 
-impl Action {
-    fn request(&self) -> (Method, String, Option<Value>) {
-        let all = "/v1/quotas";
-        match self {
-            Self::Set { of, records, per_second } => {
-                let (name, value) = of.parameter();
-                let body = json!({ name: value, "records": records, "per_second": per_second });
-                (Method::POST, all.to_owned(), Some(body))
-            }
-            Self::List => (Method::GET, all.to_owned(), None),
-            Self::Rm { of } => {
-                let (name, value) = of.parameter();
-                let value = utf8_percent_encode(value, NON_ALPHANUMERIC);
-                (Method::DELETE, format!("{all}?{name}={value}"), None)
-            }
+/// A number, or `none` for no limit.
+#[derive(Debug, Clone, Copy)]
+struct Limit(Option<u64>);
+
+impl FromStr for Limit {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.eq_ignore_ascii_case("none") {
+            return Ok(Self(None));
         }
+        text.parse().map(|limit| Self(Some(limit))).map_err(|_| "must be a whole number, or none")
     }
 }
+
+const QUOTAS: &str = "/v1/quotas";
 
 impl Args {
     /// Runs the action and prints the answer. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
-        let (method, path, body) = self.action.request();
-        let answer = match self.nodes.request(method, &path, body).await {
+        if let Action::Set { of, literal, .. } = &self.action
+            && let Err(invalid) = check_literal(of.parameter().1, *literal)
+        {
+            return reply::print(format, Err(invalid.into()), "");
+        }
+        let answer = match self.send().await {
             Ok(answer) => answer,
             Err(code) => return Ok(code),
         };
@@ -99,6 +108,36 @@ impl Args {
             return Ok(ExitCode::SUCCESS);
         }
         nodes::print(format, &answer)
+    }
+
+    async fn send(&self) -> Result<Answer, ExitCode> {
+        let cluster = self.nodes.cluster()?;
+        let send = async |method, path: &str, body| {
+            self.nodes.request_to(&cluster, method, path, body).await
+        };
+        let (of, records, per_second) = match &self.action {
+            Action::List => return send(Method::GET, QUOTAS, None).await,
+            Action::Rm { of } => (of, None, None),
+            Action::Set { of, records: Some(records), per_second: Some(rate), .. } => {
+                (of, records.0, rate.0)
+            }
+            Action::Set { of, records, per_second, .. } => {
+                let answer = send(Method::GET, QUOTAS, None).await?;
+                let Ok(Listing { quotas }) = serde_json::from_slice(&answer.body) else {
+                    return Ok(answer);
+                };
+                let old = quotas.iter().find(|quota| quota.parameter() == of.parameter());
+                let records = records.map_or(old.and_then(|it| it.records), |it| it.0);
+                (of, records, per_second.map_or(old.and_then(|it| it.per_second), |it| it.0))
+            }
+        };
+        let (name, value) = of.parameter();
+        if records.is_none() && per_second.is_none() {
+            let value = utf8_percent_encode(value, NON_ALPHANUMERIC);
+            return send(Method::DELETE, &format!("{QUOTAS}?{name}={value}"), None).await;
+        }
+        let body = json!({ name: value, "records": records, "per_second": per_second });
+        send(Method::POST, QUOTAS, Some(body)).await
     }
 }
 
@@ -116,6 +155,15 @@ struct Listed {
     per_second: Option<u64>,
     used: u64,
     counting: bool,
+}
+
+impl Listed {
+    fn parameter(&self) -> (&'static str, &str) {
+        match &self.scope {
+            Some(scope) => ("scope", scope),
+            None => ("scope_prefix", self.scope_prefix.as_deref().unwrap_or_default()),
+        }
+    }
 }
 
 fn table(answer: &Answer) -> anyhow::Result<comfy_table::Table> {

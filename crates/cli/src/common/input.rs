@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error as _};
 use tenure_api::input::{self, Address, NotAnAddress};
-use tenure_state_machine::Incarnation;
+use tenure_state_machine::{Incarnation, Invalid};
 
 use super::output::say;
 
@@ -101,21 +101,25 @@ pub(crate) fn scopes<'a>(
     prefix: Option<&'a str>,
 ) -> (&'static str, &'a str) {
     let given = scope.or(prefix).unwrap_or_default();
-    warn_of_pattern(given.strip_suffix('*').unwrap_or(given), "run the command once for each");
     match given.strip_suffix('*') {
         None if scope.is_some() => ("scope", given),
         prefix => ("scope_prefix", prefix.unwrap_or(given)),
     }
 }
 
-/// Warns of a scope that looks like a list or a pattern, or has kept its quotes. It is not refused,
-/// because a scope may have these characters.
-pub(crate) fn warn_of_pattern(scope: &str, advice: &str) {
-    if let Some(odd) = scope.chars().find(|c| c.is_whitespace() || ",;|*?[]{}'\"".contains(*c)) {
-        say(format_args!(
-            "tenure: {scope:?} is treated as one name, including its {odd:?}: {advice}"
-        ));
+/// Fails for a scope or a prefix that looks like a list or a pattern, or has kept its quotes.
+pub(crate) fn check_one_name(scope: &str) -> Result<(), String> {
+    match scope.chars().find(|c| c.is_whitespace() || ",;|*?[]{}'\"".contains(*c)) {
+        Some(odd) => Err(format!("{scope:?} is treated as one name, including its {odd:?}")),
+        None => Ok(()),
     }
+}
+
+/// As [`check_one_name`], for the argument of a command that has `--literal`.
+pub(crate) fn check_literal(scope: &str, is_literal: bool) -> Result<(), Invalid> {
+    let advice = "run the command once for each scope, or pass --literal if that is the name";
+    let checked = if is_literal { Ok(()) } else { check_one_name(scope) };
+    checked.map_err(|why| Invalid::argument("scope", format!("{why}: {advice}")))
 }
 
 /// Warns of a `*` in the arguments that select records.

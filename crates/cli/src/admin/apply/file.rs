@@ -55,6 +55,8 @@ struct File {
 #[serde(deny_unknown_fields)]
 struct QuotaEntry {
     scope: String,
+    #[serde(default)]
+    literal: bool,
     #[serde(default, deserialize_with = "count")]
     records: Option<u64>,
     #[serde(default, alias = "per-second", deserialize_with = "count")]
@@ -65,6 +67,8 @@ struct QuotaEntry {
 #[serde(deny_unknown_fields)]
 struct PolicyEntry {
     scope: String,
+    #[serde(default)]
+    literal: bool,
     takeover: String,
 }
 
@@ -139,11 +143,13 @@ impl Entries<'_> {
 }
 
 /// A final `*` makes a prefix, as in a role.
-fn scopes(text: &str) -> anyhow::Result<ScopePattern> {
+fn scopes(text: &str, is_literal: bool) -> anyhow::Result<ScopePattern> {
     let prefix = text.strip_suffix('*');
     let name = prefix.unwrap_or(text);
     anyhow::ensure!(!name.contains('*'), "scope: may have a * only at the end");
-    input::warn_of_pattern(name, "write an entry for each scope");
+    if !is_literal && let Err(why) = input::check_one_name(name) {
+        anyhow::bail!("scope: {why}: write an entry for each scope, or add `literal = true`");
+    }
     let scopes = match prefix {
         Some(prefix) => ScopePattern::Prefix(prefix.to_owned()),
         None => ScopePattern::Exact(text.to_owned()),
@@ -154,7 +160,7 @@ fn scopes(text: &str) -> anyhow::Result<ScopePattern> {
 
 impl QuotaEntry {
     fn check(self) -> anyhow::Result<(ScopePattern, QuotaLimits)> {
-        let scope = scopes(&self.scope)?;
+        let scope = scopes(&self.scope, self.literal)?;
         // What is too large for the type is too large for the limit, too.
         let per_second = self.per_second.map(|rate| u32::try_from(rate).unwrap_or(u32::MAX));
         let limits = QuotaLimits { records: self.records, per_second };
@@ -170,7 +176,7 @@ impl PolicyEntry {
             "manual" => Steal::Manual,
             _ => anyhow::bail!("takeover: must be auto or manual"),
         };
-        Ok((scopes(&self.scope)?, steal))
+        Ok((scopes(&self.scope, self.literal)?, steal))
     }
 }
 
