@@ -179,10 +179,10 @@ fn an_erase_needs_the_number_of_records_and_a_quota_makes_room_for_so_many() {
     assert_eq!(run("erase mail --prefix alice/"), (2, counted.clone()));
     assert_eq!(run("erase mail --prefix alice/ --expect 3"), (2, counted));
     let (code, erased) = run("erase mail --prefix alice/ --expect 2");
-    assert_eq!((code, &erased["deleted"], &erased["kept"]), (0, &json!(2), &json!(1)));
+    assert_eq!((code, &erased["deleted"], &erased["kept"]), (4, &json!(2), &json!(1)));
     assert_eq!(erased["pending"], json!([]));
     // Again, there is nothing to delete, and that is no error.
-    assert_eq!(run("erase mail --prefix alice/ --expect 0").0, 0);
+    assert_eq!(run("erase mail --prefix alice/ --expect 0 --in-progress keep").0, 0);
     assert_eq!(run("get mail alice/1").0, 3);
     assert_eq!(run("forget mail bob/1").1["deleted"], 1);
     assert_eq!(run("forget mail bob/1").0, 3);

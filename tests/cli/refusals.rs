@@ -165,3 +165,21 @@ fn a_quota_keeps_the_limit_that_is_not_given() {
     desk.ok("quota set mail --records none");
     assert_eq!(desk.ok("quota list")["quotas"][0]["scope_prefix"], "mail");
 }
+
+#[test]
+fn an_erase_fails_and_names_what_it_has_left() {
+    let cluster = Cluster::of(1);
+    let desk = Desk::of(&cluster);
+    desk.ok("acquire mail alice/1");
+    desk.refuses("erase mail --prefix alice/ --expect 0", r#"such as ["alice/1"]"#);
+    desk.refuses("erase mail --prefix alice/ --expect 0 --scrub", "alice/1");
+    desk.ok("erase mail --prefix bob/ --expect 0");
+
+    let data_dir = cluster.node(1).data_dir.display();
+    let copy = format!("{data_dir}.before-2-00000000");
+    fs::create_dir(&copy).unwrap();
+    fs::create_dir(format!("{data_dir}0.before-2-00000000")).unwrap();
+    desk.refuses("erase mail --all --in-progress delete --expect 1 --scrub", &copy);
+    fs::remove_dir(copy).unwrap();
+    assert_eq!(desk.ok("erase mail --all --expect 0 --scrub")["scrubbed"], json!([1]));
+}

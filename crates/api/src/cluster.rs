@@ -190,13 +190,16 @@ pub enum MemberRole {
 }
 
 /// The body of `POST /v1/cluster/scrub`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scrubbed {
     /// The node that was asked.
     pub id: u64,
     /// Whether the records erased through the index are gone from the node's files. If not, the scrub
     /// continues.
     pub done: bool,
+    /// The directories that recoveries have left beside the node's own. A scrub does not change them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<String>,
 }
 
 /// The body of `POST /v1/cluster/snapshot`.

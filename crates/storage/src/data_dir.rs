@@ -33,6 +33,9 @@ pub fn has_unsaved_log(dir: &Path) -> bool {
     dir.join(LOG).join(UNSAVED).exists()
 }
 
+/// How the suffix begins under which a recovery keeps the old directory.
+pub(crate) const KEPT: &str = "before-";
+
 /// `dir` with a suffix: `data/1` becomes `data/1.suffix`.
 pub(crate) fn beside(dir: &Path, suffix: &str) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_owned();

@@ -13,7 +13,7 @@ use openraft::{RaftLogReader as _, RaftSnapshotBuilder as _};
 use tenure_state_machine::{Counters, Incarnation};
 
 use crate::backup::{self, Begin, BeginError, Begun, MemberSaved, Reader};
-use crate::data_dir::{LOG, SCRATCH, SNAPSHOTS, STATE, beside};
+use crate::data_dir::{KEPT, LOG, SCRATCH, SNAPSHOTS, STATE, beside};
 use crate::disk::{Disk as Files, Layout};
 use crate::encoded::{LogId, Vote};
 use crate::log::{LogStore, Surveyed, required_version};
@@ -153,7 +153,7 @@ pub async fn recover(
         Ok::<_, RecoverError>(begun)
     };
     let begun = begun.await.inspect_err(|_| drop(files.remove(&scratch)))?;
-    let kept = beside(dir, &format!("before-{}", begun.incarnation));
+    let kept = beside(dir, &format!("{KEPT}{}", begun.incarnation));
     files.rename(dir, &kept).map_err(failed)?;
     if let Err(error) = files.rename(&new, dir) {
         files.rename(&kept, dir).map_err(failed)?;

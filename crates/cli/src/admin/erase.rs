@@ -24,6 +24,8 @@ use crate::common::reply::{Failure, Named};
 
 /// The exit code if the number of records was not given, or is another one.
 const USAGE: u8 = 2;
+/// The maximum number of records in progress that a message names.
+const NAMED: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Forget {
@@ -69,9 +71,10 @@ pub(crate) struct Erase {
     /// (SCOPE.HASH)
     #[arg(long, requires = "completed_since", conflicts_with = "in_progress")]
     all_principals: bool,
-    /// What to do with records whose actions are still running
-    #[arg(long, value_enum, default_value_t)]
-    in_progress: InProgress,
+    /// What to do with records whose actions are still running. Without this flag, the command keeps
+    /// them, names them, and fails
+    #[arg(long, value_enum)]
+    in_progress: Option<InProgress>,
     /// Expected number of records to delete; for a scope in use, pass a range such as 900..1100
     #[arg(long, value_name = "N")]
     expect: Option<Expect>,
@@ -84,10 +87,9 @@ pub(crate) struct Erase {
     connect: Connect,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum InProgress {
     /// Keep them
-    #[default]
     Keep,
     /// Delete them; their holders lose their leases
     Delete,
@@ -143,7 +145,7 @@ impl Erase {
             }
             (None, prefix) => EraseWhat::Keys { scope, prefix: prefix.unwrap_or_default() },
         };
-        let in_progress = self.in_progress == InProgress::Delete;
+        let in_progress = self.in_progress == Some(InProgress::Delete);
         let request = EraseRequest { what, in_progress, from: None, not_after_ms: None };
         request.check()?;
         let (client, config) = self.connect.client_and_config()?;
@@ -158,13 +160,18 @@ impl Erase {
                 return Ok(output::object(format, &found.to_string()).map(|()| output::exit(USAGE)));
             }
         };
+        // `--completed-since` selects no record in progress.
+        let is_partial =
+            erased.kept > 0 && self.in_progress.is_none() && self.completed_since.is_none();
+        let code =
+            if is_partial { output::exit(Code::InProgress.row().exit) } else { ExitCode::SUCCESS };
         let (index, response) = (erased.at.index, Response::reply(&Reply::Erased(erased), ""));
         if !self.scrub {
-            return Ok(output::response(format, &response).map(|()| ExitCode::SUCCESS));
+            return Ok(output::response(format, &response).map(|()| code));
         }
         let keys = Keys { tls: config.tls, credential: config.credential, credential_file: None };
         let scrubbed = scrub::run(&config.endpoints, &keys, index).await;
-        Ok(report_scrub(format, &response, scrubbed))
+        Ok(report_scrub(format, &response, scrubbed).map(|failed| failed.unwrap_or(code)))
     }
 
     fn expects(&self, count: u64) -> bool {
@@ -177,7 +184,8 @@ impl Erase {
         lister: Lister<'_>,
         mut request: EraseRequest,
     ) -> Result<Done, Failure> {
-        let Found { complete, running, slots } = Found::count(lister, &request.what).await?;
+        let Found { complete, running, running_keys, slots } =
+            Found::count(lister, &request.what).await?;
         let count = if request.in_progress { complete + running } else { complete };
         if count == 0
             && matches!(coverage::has_principals(lister, request.what.scope()).await, Ok(true))
@@ -193,7 +201,15 @@ impl Erase {
         }
         // The erase begins before the count: an action that ends meanwhile keeps its result.
         request.from = Some(EraseFrom::timed(lister.now_ms, String::new()));
-        Ok(Ok(erase(client, request, slots, Some(count)).await?))
+        let erased = erase(client, request, slots, Some(count)).await?;
+        if erased.kept > 0 && self.in_progress.is_none() {
+            say(format_args!(
+                "tenure: {} records in progress are left, such as {running_keys:?}. Erase again when \
+                 their actions have ended, or pass --in-progress delete",
+                erased.kept
+            ));
+        }
+        Ok(Ok(erased))
     }
 
     async fn by_time(
@@ -235,18 +251,19 @@ impl Erase {
     }
 }
 
-/// Prints the answer to an erase with what became of each member. Fails unless all are scrubbed.
+/// Prints the answer to an erase with what became of each member. Returns an exit code unless
+/// all are scrubbed.
 fn report_scrub(
     format: Format,
     erased: &Response,
     scrubbed: anyhow::Result<scrub::Members>,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<Option<ExitCode>> {
     let members = match scrubbed {
         Ok(members) => members,
         Err(error) => {
             output::response(format, erased)?;
             say(format_args!("tenure: the records are erased, but nothing is scrubbed: {error:#}"));
-            return Ok(output::exit(exit_code_of(&error)));
+            return Ok(Some(output::exit(exit_code_of(&error))));
         }
     };
     #[derive(serde::Serialize)]
@@ -262,14 +279,14 @@ fn report_scrub(
         say(format_args!("tenure: {error:#}"));
     }
     if members.not_scrubbed.is_empty() {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(None);
     }
     say(format_args!(
         "tenure: the records are erased, but node {} may still have the data on disk: scrub \
          again later, with --expect 0",
         listed(&members.not_scrubbed)
     ));
-    Ok(output::exit(members.errors.first().map_or(Code::NoLeader.row().exit, exit_code_of)))
+    Ok(Some(output::exit(members.errors.first().map_or(Code::NoLeader.row().exit, exit_code_of))))
 }
 
 fn listed(ids: &[u64]) -> String {
@@ -322,6 +339,8 @@ async fn erase(
 struct Found {
     complete: u64,
     running: u64,
+    /// The first of those in progress.
+    running_keys: Vec<String>,
     /// The other slots of a key's semaphore. For a node, a key names only one record.
     slots: Vec<Name>,
 }
@@ -347,7 +366,12 @@ impl Found {
                 }
                 match record.view.state {
                     ViewState::Complete { .. } => found.complete += 1,
-                    ViewState::InProgress { .. } => found.running += 1,
+                    ViewState::InProgress { .. } => {
+                        found.running += 1;
+                        if found.running_keys.len() < NAMED {
+                            found.running_keys.push(record.key);
+                        }
+                    }
                 }
             }
             if next.as_deref().and_then(selected).is_none() {

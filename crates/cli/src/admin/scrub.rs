@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use hyper::Method;
 use serde::Serialize;
 use serde_json::json;
@@ -81,8 +81,16 @@ async fn scrub(route: Route, index: u64) -> anyhow::Result<bool> {
         let scrubbed: Scrubbed = serde_json::from_slice(&answer.body)
             .with_context(|| format!("{address} is not a Tenure node"))?;
         // Another node may have its address by now.
-        if scrubbed.done || scrubbed.id != id {
-            return Ok(scrubbed.id == id);
+        if scrubbed.id != id {
+            return Ok(false);
+        }
+        if scrubbed.done {
+            let copies = scrubbed.copies.join(", ");
+            ensure!(
+                copies.is_empty(),
+                "node {id} still has its data from before a recovery: delete {copies}"
+            );
+            return Ok(true);
         }
         progress.show(&format!("node {id} is rewriting its files"));
     }

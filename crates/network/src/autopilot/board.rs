@@ -42,7 +42,7 @@ pub(crate) struct Board {
     log: LogStore,
     state: StateStore,
     applying: Mutex<ApplyProgress>,
-    disk: (Disk, PathBuf),
+    pub(crate) disk: (Disk, PathBuf),
     own: Mutex<Report>,
     pub(super) links: Mutex<BTreeMap<u64, Link>>,
     broken_links: Mutex<BrokenLinks>,

@@ -1,7 +1,7 @@
 //! The choice between a real disk and a simulated one.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::OpenError;
 #[cfg(feature = "rocksdb")]
 use crate::budget::Budget;
 use crate::damage::DamageMarker;
-use crate::data_dir::DirLock;
+use crate::data_dir::{DirLock, KEPT, beside};
 use crate::disk;
 #[cfg(feature = "rocksdb")]
 use crate::rocks::RocksDisk;
@@ -92,6 +92,21 @@ impl Disk {
             if busy { OpenError::InUse { dir } } else { OpenError::Unusable { dir, source } }
         });
         Ok(DirLock(lock?.into()))
+    }
+
+    /// The old data directories that recoveries have kept beside `dir`. A parent that cannot be listed
+    /// counts as having none.
+    #[must_use]
+    pub fn recovery_copies(&self, dir: &Path) -> Vec<PathBuf> {
+        let start = beside(&self.files.resolve(dir), KEPT);
+        let (Some(parent), Some(start)) = (start.parent(), start.file_name()) else {
+            return Vec::new();
+        };
+        let names = self.files.list(parent).unwrap_or_default().into_iter();
+        names
+            .filter(|name| name.starts_with(&*start.to_string_lossy()))
+            .map(|name| parent.join(name))
+            .collect()
     }
 
     /// The damage that a node has found in the data directory `dir`, in this run or an earlier one.

@@ -177,7 +177,10 @@ pub(super) async fn scrub(State(app): Shared, origin: Origin, body: Body) -> Axu
         let index = body::scrub(&read(&app, origin, body, Priority::Other).await?)?;
         allow(&app, origin, "scrub", Need::Cluster(ClusterVerb::Operate)).await?;
         let done = scrub::request(&app.scrubs, &origin, index).await?;
-        Ok(Response::ok(&Scrubbed { id: app.members.dialler.identity.node_id, done }))
+        let (disk, dir) = app.board.disk.clone();
+        let copies = app.state.blocking(move |_| Ok(disk.recovery_copies(&dir))).await;
+        let copies = copies.iter().flatten().map(|copy| copy.display().to_string()).collect();
+        Ok(Response::ok(&Scrubbed { id: app.members.dialler.identity.node_id, done, copies }))
     };
     answer(answered.await)
 }
