@@ -8,8 +8,10 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tenure_jepsen::cluster::Cluster;
-use tenure_jepsen::process::tenure;
+use tenure_jepsen::process::{binary, tenure};
 use tenure_jepsen::secured::Secured;
+use tenure_state_machine::access::Grants;
+use tenure_state_machine::limits::CREDENTIAL_GRANTS;
 
 /// A working directory, and the variables that reach a cluster.
 struct Desk {
@@ -182,4 +184,47 @@ fn an_erase_fails_and_names_what_it_has_left() {
     desk.refuses("erase mail --all --in-progress delete --expect 1 --scrub", &copy);
     fs::remove_dir(copy).unwrap();
     assert_eq!(desk.ok("erase mail --all --expect 0 --scrub")["scrubbed"], json!([1]));
+}
+
+/// The file has no end, so a command that read all of it would exceed the limit on its memory.
+#[test]
+fn an_endless_file_is_refused() {
+    let node = "server --id=1 --http=a:1 --rpc=a:2 --data-dir=d";
+    let desk = Desk::new();
+    desk.write("key", "");
+    fs::set_permissions(desk.path("key"), Permissions::from_mode(0o600)).unwrap();
+    for line in [
+        "server --config /dev/zero",
+        &format!("{node} --tls-cert=/dev/zero --tls-ca=/dev/zero --tls-key=key"),
+        "apply /dev/zero --check",
+        "proxy --config /dev/zero",
+        "list --config /dev/zero",
+        "list --ca /dev/zero",
+        "list --credential-file /dev/zero",
+        "run --scope s --key k --env-file /dev/zero -- true",
+    ] {
+        let mut capped = Command::new("sh");
+        capped.args(["-c", "ulimit -d 1000000; ulimit -t 20; exec \"$@\"", "sh"]);
+        let output =
+            capped.arg(binary()).args(line.split(' ')).current_dir(&desk.folder).output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(said.contains("larger than 16 MiB"), "{line}: {said}");
+    }
+}
+
+#[test]
+fn a_role_is_refused_at_its_first_scope_beyond_the_limit() {
+    let role = |scopes: usize| format!("worker:{}", vec!["a"; scopes].join(","));
+    assert_eq!(Grants::of_role(&role(CREDENTIAL_GRANTS)).unwrap().scopes.len(), CREDENTIAL_GRANTS);
+    assert!(Grants::of_role(&role(CREDENTIAL_GRANTS + 1)).is_err());
+}
+
+#[test]
+fn a_listing_of_a_backup_escapes_control_characters() {
+    let cluster = Cluster::of(1);
+    let desk = Desk::of(&cluster);
+    desk.ok("acquire s a\u{202e}b");
+    desk.ok("backup save backup");
+    let printed = desk.command("backup inspect backup").output().unwrap().stdout;
+    assert!(String::from_utf8(printed).unwrap().contains(r"a\u202eb"));
 }

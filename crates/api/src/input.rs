@@ -5,10 +5,26 @@
 
 use std::char::REPLACEMENT_CHARACTER;
 use std::fmt;
+use std::io::{self, Read as _};
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// The maximum size of a file with settings, declarations, variables, a credential or certificates.
+pub const FILE_BYTES: usize = 16 * 1024 * 1024;
+
+/// The bytes of such a file, which may be a pipe or a device.
+///
+/// # Errors
+/// Those of `file`, and if it has more than [`FILE_BYTES`]. The rest is not read.
+pub fn read(file: impl io::Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if file.take(FILE_BYTES as u64 + 1).read_to_end(&mut bytes)? > FILE_BYTES {
+        return Err(io::Error::other(format!("the file is larger than {} MiB", FILE_BYTES >> 20)));
+    }
+    Ok(bytes)
+}
 
 /// The content of a file is not text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -24,6 +24,7 @@ use crate::common::http;
 use crate::common::input::{List, list};
 use crate::common::interrupt::Interruptible;
 use crate::common::output::{self, Format, Progress, say};
+use crate::common::terminal::harmless_json;
 
 /// The file name that means standard input or output.
 const STREAM: &str = "-";
@@ -223,7 +224,7 @@ fn inspect(file: &Path, scope: Option<&str>, format: Format) -> anyhow::Result<(
         match format {
             Format::Json => {
                 out.write_all(separator.as_bytes())?;
-                out.write_all(&listed)?;
+                out.write_all(harmless_json(&String::from_utf8_lossy(&listed)).as_bytes())?;
                 separator = ",";
             }
             // Columns need all rows first, and a backup may have millions.

@@ -129,10 +129,15 @@ pub(crate) fn warn_of_star<'a>(given: impl IntoIterator<Item = &'a String>) {
     }
 }
 
+/// Reads a file of at most [`input::FILE_BYTES`].
+pub(crate) fn read(file: impl AsRef<Path>) -> std::io::Result<Vec<u8>> {
+    std::fs::File::open(file).and_then(input::read)
+}
+
 /// Reads a text file. The error names it.
 pub(crate) fn read_text(file: &Path) -> Result<String, String> {
     let cannot = |error: &dyn Display| format!("cannot read {}: {error}", file.display());
-    let bytes = std::fs::read(file).map_err(|error| cannot(&error))?;
+    let bytes = read(file).map_err(|error| cannot(&error))?;
     input::text(&bytes).map_err(|error| cannot(&error))
 }
 

@@ -216,7 +216,7 @@ impl Ca {
 }
 
 fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
-    fs::read(file).with_context(|| format!("cannot read {}", file.display()))
+    input::read(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
 /// A certificate, as `-o json` prints it.

@@ -170,7 +170,7 @@ impl ProxySettings {
 fn read(setting: &'static str, file: &Option<PathBuf>) -> Result<Option<Vec<u8>>, Invalid> {
     let read = |file: &PathBuf| {
         let cannot = |error| format!("cannot read {}: {error}", file.display());
-        std::fs::read(file).map_err(|error| Invalid::argument(setting, cannot(error)))
+        input::read(file).map_err(|error| Invalid::argument(setting, cannot(error)))
     };
     file.as_ref().map(read).transpose()
 }

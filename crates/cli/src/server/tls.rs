@@ -17,6 +17,7 @@ use tenure_transport::tls::{Link, NodePem, NodeTls, TlsError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
+use crate::common::input;
 use crate::pki::{Authority, Certificate, DAY, Moment};
 
 /// How often the files are read, to see whether they have changed.
@@ -118,7 +119,7 @@ impl TlsFiles {
     /// What the files hold now. None for one that cannot be read.
     fn contents(&self) -> [Option<Vec<u8>>; 4] {
         [Some(&self.certificate), Some(&self.key), Some(&self.ca), self.http_client_ca.as_ref()]
-            .map(|path| fs::read(path?).ok())
+            .map(|path| input::read(path?).ok())
     }
 }
 
@@ -252,7 +253,7 @@ fn is_distrusted(files: &TlsFiles, pem: &NodePem) -> bool {
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
-    fs::read(path).with_context(|| format!("cannot read {}", path.display()))
+    input::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Reads a private key. Fails if other users could read it, too. A group may read a file of another

@@ -47,7 +47,7 @@ pub(super) fn read(file: &Path) -> Result<Secret, Invalid> {
     let invalid = |why: &dyn std::fmt::Display| {
         Invalid::argument("credential_file", format!("{}: {why}", file.display()))
     };
-    let bytes = std::fs::read(file).map_err(|error| invalid(&error))?;
+    let bytes = std::fs::File::open(file).and_then(input::read).map_err(|error| invalid(&error))?;
     let text = input::text(&bytes).map_err(|error| invalid(&error))?;
     let text = input::trim(&text);
     Principal::from_text(text).map_err(|_| invalid(&"must hold one credential, tnr_ID_SECRET"))?;

@@ -148,6 +148,11 @@ impl Grants {
                     return Err(Invalid::argument("role", reason));
                 }
             };
+            // Not only in `check`, because a body can list millions.
+            if scopes.len() == CREDENTIAL_GRANTS {
+                let reason = format!("must have at most {CREDENTIAL_GRANTS} scopes");
+                return Err(Invalid::argument("role", reason));
+            }
             scopes.push(ScopeGrant::new(pattern, verbs));
         }
         if scopes.is_empty() {

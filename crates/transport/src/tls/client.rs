@@ -29,6 +29,10 @@ struct Trust {
     loaded: Mutex<(Vec<u8>, Arc<ClientConfig>)>,
 }
 
+fn read(file: &Path) -> io::Result<Vec<u8>> {
+    fs::File::open(file).and_then(tenure_api::input::read)
+}
+
 impl ClientTls {
     /// Trusts the CA certificates in this PEM text. Without one, trusts those of the platform.
     ///
@@ -45,7 +49,7 @@ impl ClientTls {
     /// [`TlsError::Unreadable`], and those of [`ClientTls::new`].
     pub fn from_file(file: impl AsRef<Path>) -> Result<Self, TlsError> {
         let unreadable = |error: io::Error| TlsError::Unreadable(error.to_string());
-        let pem = fs::read(&file).map_err(unreadable)?;
+        let pem = read(file.as_ref()).map_err(unreadable)?;
         // Links stay unresolved, because Kubernetes replaces a file by swapping a link.
         let file = std::path::absolute(file).map_err(unreadable)?;
         let config = config(Some(&pem))?;
@@ -66,10 +70,9 @@ impl ClientTls {
 
 impl Trust {
     fn current(&self) -> Arc<ClientConfig> {
-        let read =
-            self.file.as_ref().map(|file| (file.display(), fs::read(file).unwrap_or_default()));
+        let found = self.file.as_ref().map(|file| (file.display(), read(file).unwrap_or_default()));
         let (seen, current) = &mut *self.loaded.lock();
-        if let Some((file, pem)) = read.filter(|(_, pem)| pem != seen) {
+        if let Some((file, pem)) = found.filter(|(_, pem)| pem != seen) {
             match config(Some(&pem)) {
                 Ok(changed) => {
                     info!(%file, "reloaded the CA file");

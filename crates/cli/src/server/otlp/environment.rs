@@ -38,7 +38,8 @@ impl Environment {
             Ok(Duration::from_millis(ms.context("it must be a number of milliseconds above 0")?))
         });
         let tls = from.first(&of_exporter("CERTIFICATE"), |file| {
-            let pem = std::fs::read(file).with_context(|| format!("cannot read {file}"))?;
+            let pem =
+                crate::common::input::read(file).with_context(|| format!("cannot read {file}"))?;
             Ok(ClientTls::new(Some(&pem))?)
         });
         (Self { resource, headers, timeout: timeout.unwrap_or(TIMEOUT), tls }, from.ignored)
