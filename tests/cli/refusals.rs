@@ -11,7 +11,7 @@ use tenure_jepsen::cluster::Cluster;
 use tenure_jepsen::process::{binary, tenure};
 use tenure_jepsen::secured::Secured;
 use tenure_state_machine::access::Grants;
-use tenure_state_machine::limits::CREDENTIAL_GRANTS;
+use tenure_state_machine::limits::{CREDENTIAL_GRANTS, CREDENTIALS, POLICIES, QUOTAS};
 
 /// A working directory, and the variables that reach a cluster.
 struct Desk {
@@ -60,6 +60,14 @@ impl Desk {
         let before = fs::read(self.path(file)).unwrap();
         self.refuses(line, why);
         assert_eq!(fs::read(self.path(file)).unwrap(), before, "{line}");
+    }
+
+    /// What a command prints that has 1 GB of memory and 10 seconds of CPU time.
+    fn capped(&self, line: &str) -> String {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", r#"ulimit -d 1000000; ulimit -t 10; exec "$@""#, "sh"]).arg(binary());
+        let output = shell.args(line.split(' ')).current_dir(&self.folder).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
     fn path(&self, file: &str) -> PathBuf {
@@ -203,11 +211,7 @@ fn an_endless_file_is_refused() {
         "list --credential-file /dev/zero",
         "run --scope s --key k --env-file /dev/zero -- true",
     ] {
-        let mut capped = Command::new("sh");
-        capped.args(["-c", "ulimit -d 1000000; ulimit -t 20; exec \"$@\"", "sh"]);
-        let output =
-            capped.arg(binary()).args(line.split(' ')).current_dir(&desk.folder).output().unwrap();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let said = desk.capped(line);
         assert!(said.contains("larger than 16 MiB"), "{line}: {said}");
     }
 }
@@ -227,4 +231,48 @@ fn a_listing_of_a_backup_escapes_control_characters() {
     desk.ok("backup save backup");
     let printed = desk.command("backup inspect backup").output().unwrap().stdout;
     assert!(String::from_utf8(printed).unwrap().contains(r"a\u202eb"));
+}
+
+#[test]
+fn no_credential_is_created_whose_prefix_ends_inside_a_word_of_another() {
+    let cluster = Secured::of(1);
+    let desk = Desk::admin_of(&cluster);
+    let declare = |teams: &[(&str, &str)]| {
+        let entry = |(id, scopes): &(&str, &str)| {
+            format!("[[credential]]\nid = '{id}'\nrole = 'team:{scopes}'\nsecret_file = '{id}'\n")
+        };
+        desk.write("file", &teams.iter().map(entry).collect::<String>());
+    };
+    for id in ["a", "b", "c"] {
+        desk.ok(&format!("credential generate {id} --out {id}"));
+    }
+    declare(&[("a", "pay*"), ("b", "payroll/*")]);
+    desk.refuses("apply file", "credential a: its role would reach");
+    desk.ok("apply file --skip-refused");
+    declare(&[("a", "pay*")]);
+    desk.refuses("apply file", "pay* also covers payroll/*");
+    declare(&[("a", "pay/*,mail*,mailbox")]);
+    desk.ok("apply file");
+    // An existing role cannot change, so it must not block the file.
+    declare(&[("a", "pay/*,mail*,mailbox"), ("c", "mailer")]);
+    assert_eq!(desk.ok("apply file")["changes"], 1);
+    assert_eq!(desk.ok("apply file")["changes"], 0);
+}
+
+#[test]
+fn a_large_file_is_checked_in_little_time_and_against_the_limits() {
+    let desk = Desk::new();
+    let entries = |count: usize, entry: &str| {
+        String::from_iter((0..count).map(|n| entry.replace('N', &n.to_string())))
+    };
+    let policy = "[[policy]]\nscope = 'pN'\ntakeover = 'manual'\n";
+    desk.write("file", &entries(POLICIES + 1, policy));
+    desk.refuses("apply file --check", "more than 1000 takeover policies");
+    let quotas = entries(QUOTAS, "[[quota]]\nscope = 'tN'\nrecords = 1\n");
+    let teams = entries(
+        CREDENTIALS,
+        "[[credential]]\nid = 'cN'\nrole = 'team:tN/*,t*'\nsecret_file = 'f'\n",
+    );
+    desk.write("file", &(entries(POLICIES, policy) + &quotas + &teams));
+    assert!(desk.capped("apply file --check").contains("file is valid"));
 }

@@ -15,7 +15,7 @@ use tenure_api::Code;
 use tenure_state_machine::access::{CredentialId, Principal};
 
 use self::file::{Declared, Secrets};
-use self::plan::{Item, Plan, Request};
+use self::plan::{CredentialChange, CredentialListing, Item, Plan, Request};
 use super::nodes::{self, Nodes};
 use crate::common::access::Keys;
 use crate::common::http::{self, Answer};
@@ -185,7 +185,7 @@ impl Cluster<'_> {
         let mut plan = Plan::default();
         plan.quotas(&declared.quotas, self.get("/v1/quotas").await?);
         plan.policies(&declared.policies, self.get("/v1/policies").await?);
-        let listing = match self.get("/v1/credentials").await {
+        let listing: CredentialListing = match self.get("/v1/credentials").await {
             Err(Stop::Problem(denied))
                 if denied.status == 403 && declared.credentials.is_empty() =>
             {
@@ -194,6 +194,9 @@ impl Cluster<'_> {
             }
             listing => listing?,
         };
+        let (existing, grants) =
+            (listing.scopes(), declared.credentials.values().flat_map(|it| &it.grants.scopes));
+        let roles = lint::Index::new(grants.map(|grant| &grant.scope).chain(&existing));
         // The caller's own secret is rotated last, because its overlap can be zero.
         let own = self.access.1.credential.as_ref().and_then(|it| Principal::from_text(&it.0).ok());
         let mut credentials: Vec<_> = declared.credentials.iter().collect();
@@ -209,6 +212,12 @@ impl Cluster<'_> {
             let reinstate = self.args.reinstate.contains(id);
             let request = |dry_run| credential.request(principal, reinstate, dry_run);
             match self.send(&request(true)).await {
+                Ok(CredentialChange::Created) if let Some(why) = credential.overreach(&roles) => {
+                    match self.args.skip_refused {
+                        true => plan.skip_credential(*id, why),
+                        false => plan.problems.push(format!("credential {id}: {why}")),
+                    }
+                }
                 Ok(change) => plan.credential(credential, request(false), &change, &listing),
                 Err(Stop::Problem(invalid)) if invalid.status == 400 => {
                     let detail = http::detail(&invalid).replace("secret_sha256", "secret_file");

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Deserializer};
 use tenure_api::input::trim;
 use tenure_state_machine::access::{AccessChange, CredentialId, Grants, Principal, ScopePattern};
+use tenure_state_machine::limits::{CREDENTIALS, CREDENTIALS_OF_ADMINS, POLICIES, QUOTAS};
 use tenure_state_machine::policy::Steal;
 use tenure_state_machine::quota::{QuotaChange, QuotaLimits};
 use toml::Spanned;
@@ -100,7 +101,17 @@ fn duration<'de, D: Deserializer<'de>>(toml: D) -> Result<Option<Millis>, D::Err
 pub(super) fn read(path: &Path, secrets: Secrets) -> Result<Declared, Vec<String>> {
     let text = input::read_text(path).map_err(|why| vec![why])?;
     let file: File = input::parse_toml(path, &text).map_err(|why| vec![why])?;
-    let mut entries = Entries { path, text: &text, problems: Vec::new() };
+    let line_ends = text.match_indices('\n').map(|(offset, _)| offset).collect();
+    let mut entries = Entries { path, line_ends, problems: Vec::new() };
+    for (what, count, limit) in [
+        ("quotas", file.quota.len(), QUOTAS),
+        ("takeover policies", file.policy.len(), POLICIES),
+        ("credentials", file.credential.len(), CREDENTIALS + CREDENTIALS_OF_ADMINS),
+    ] {
+        if count > limit {
+            return Err(vec![format!("{} declares more than {limit} {what}", path.display())]);
+        }
+    }
     let declared = Declared {
         quotas: entries.check("quota", file.quota, QuotaEntry::check),
         policies: entries.check("policy", file.policy, PolicyEntry::check),
@@ -113,7 +124,8 @@ pub(super) fn read(path: &Path, secrets: Secrets) -> Result<Declared, Vec<String
 /// Collects the problems of a file's entries, with their lines.
 struct Entries<'a> {
     path: &'a Path,
-    text: &'a str,
+    /// The offset of each line break.
+    line_ends: Vec<usize>,
     problems: Vec<String>,
 }
 
@@ -135,7 +147,8 @@ impl Entries<'_> {
                 }
                 Err(error) => error.to_string(),
             };
-            let (path, line) = (self.path.display(), input::line_at(self.text, start));
+            let (path, line) =
+                (self.path.display(), self.line_ends.partition_point(|end| *end < start) + 1);
             self.problems.push(format!("{path}: line {line}: {kind}: {problem}"));
         }
         valid

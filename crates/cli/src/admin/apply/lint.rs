@@ -1,56 +1,90 @@
 //! Checks the entries of a file against each other, for scopes that match less or more than intended.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use tenure_state_machine::access::ScopePattern::{self, Exact, Prefix};
 
 use super::file::Declared;
 
-/// The scopes that one entry names.
-struct Use<'a> {
-    /// "the quota", "the policy", or the role of a credential.
-    owner: String,
-    scopes: &'a ScopePattern,
-}
+/// Scopes and prefixes, sorted so that those with the same beginning are found without a full scan.
+pub(super) struct Index<'a>(BTreeMap<&'a str, BTreeSet<&'a ScopePattern>>);
 
-impl Use<'_> {
-    fn text(&self) -> &str {
-        let (Exact(text) | Prefix(text)) = self.scopes;
-        text
+impl<'a> Index<'a> {
+    pub(super) fn new(patterns: impl Iterator<Item = &'a ScopePattern>) -> Self {
+        let mut index = BTreeMap::<_, BTreeSet<_>>::new();
+        for pattern @ (Exact(text) | Prefix(text)) in patterns {
+            index.entry(text.as_str()).or_default().insert(pattern);
+        }
+        Self(index)
     }
 
-    /// What follows `start` in a prefix. None for an exact scope.
-    fn prefix_after(&self, start: &str) -> Option<&str> {
-        self.text().strip_prefix(start).filter(|_| matches!(self.scopes, Prefix(_)))
+    /// Each pattern that begins with `start`, with the rest of its text.
+    fn after(&self, start: &str) -> impl Iterator<Item = (&'a ScopePattern, &'a str)> {
+        let later = self.0.range::<str, _>((Bound::Included(start), Bound::Unbounded));
+        let found = later.map_while(move |(text, all)| Some((all, text.strip_prefix(start)?)));
+        found.flat_map(|(all, rest)| all.iter().map(move |pattern| (*pattern, rest)))
+    }
+
+    /// The patterns that have a word in which `prefix` ends.
+    pub(super) fn split_by(&self, prefix: &str) -> impl Iterator<Item = &'a ScopePattern> {
+        let found = prefix.ends_with(char::is_alphanumeric).then(|| self.after(prefix));
+        let inside =
+            found.into_iter().flatten().filter(|it| it.1.starts_with(char::is_alphanumeric));
+        inside.map(|(pattern, _)| pattern)
     }
 }
 
 pub(super) fn warnings(declared: &Declared) -> BTreeSet<String> {
-    let quotas = declared.quotas.keys().map(|scopes| Use { owner: "the quota".into(), scopes });
-    let policies =
-        declared.policies.keys().map(|scopes| Use { owner: "the policy".into(), scopes });
-    let mut all: Vec<_> = quotas.chain(policies).collect();
-    let limits = all.len();
-    for (id, credential) in &declared.credentials {
-        for grant in &credential.grants.scopes {
-            all.push(Use { owner: format!("the role of credential {id}"), scopes: &grant.scope });
+    let Declared { quotas, policies, credentials } = declared;
+    let limits = [
+        ("the quota", BTreeSet::from_iter(quotas.keys())),
+        ("the policy", policies.keys().collect()),
+    ];
+    let limited =
+        limits.iter().flat_map(|(owner, all)| all.iter().map(|it| ((*owner).to_owned(), *it)));
+    let granted = credentials.iter().flat_map(|(id, credential)| {
+        credential
+            .grants
+            .scopes
+            .iter()
+            .map(move |it| (format!("the role of credential {id}"), &it.scope))
+    });
+    let uses = Vec::from_iter(limited.chain(granted));
+    let index = Index::new(uses.iter().map(|(_, scopes)| *scopes));
+    let mut warnings = BTreeSet::new();
+    for (owner, all) in &limits {
+        warnings.extend(all.iter().filter_map(|scopes| too_narrow(owner, scopes, all, &index)));
+    }
+    // Many roles can have the same prefix.
+    let mut split = BTreeMap::new();
+    for (owner, scopes) in &uses {
+        if let Prefix(prefix) = scopes
+            && let Some(other) =
+                split.entry(prefix).or_insert_with(|| index.split_by(prefix).next())
+        {
+            warnings.insert(format!("{owner} on {}", too_wide(prefix, other)));
         }
     }
-    let narrow = all.iter().take(limits).filter_map(|one| too_narrow(one, &all));
-    narrow.chain(all.iter().filter_map(|one| too_wide(one, &all))).collect()
+    warnings
 }
 
 /// An exact scope whose name the file also uses as a prefix, or which ends like one.
-fn too_narrow(one: &Use<'_>, all: &[Use<'_>]) -> Option<String> {
-    let Use { owner, scopes: Exact(scope) } = one else { return None };
+fn too_narrow(
+    owner: &str,
+    scopes: &ScopePattern,
+    siblings: &BTreeSet<&ScopePattern>,
+    index: &Index<'_>,
+) -> Option<String> {
+    let Exact(scope) = scopes else { return None };
     let is_covered = |rest: &str| {
-        let siblings = all.iter().filter(|other| other.owner == *owner);
-        siblings.filter_map(|other| other.prefix_after(scope)).any(|own| rest.starts_with(own))
+        let mut starts = (0..=rest.len()).filter_map(|end| rest.get(..end));
+        starts.any(|start| siblings.contains(&Prefix(format!("{scope}{start}"))))
     };
-    let rest = all
-        .iter()
-        .filter_map(|other| other.prefix_after(scope))
-        .filter(|rest| !rest.contains(char::is_alphanumeric))
+    let rest = index
+        .after(scope)
+        .filter(|(other, rest)| matches!(other, Prefix(_)) && !rest.contains(char::is_alphanumeric))
+        .map(|(_, rest)| rest)
         .chain(scope.ends_with(['/', '.']).then_some(""))
         .find(|rest| !is_covered(rest))?;
     Some(format!(
@@ -58,20 +92,7 @@ fn too_narrow(one: &Use<'_>, all: &[Use<'_>]) -> Option<String> {
     ))
 }
 
-/// A prefix that ends in the middle of a word of another entry.
-fn too_wide(one: &Use<'_>, all: &[Use<'_>]) -> Option<String> {
-    let Use { owner, scopes: Prefix(prefix) } = one else { return None };
-    if !prefix.ends_with(char::is_alphanumeric) {
-        return None;
-    }
-    let other = all.iter().find(|other| {
-        other
-            .text()
-            .strip_prefix(prefix)
-            .is_some_and(|rest| rest.starts_with(char::is_alphanumeric))
-    })?;
-    Some(format!(
-        "{owner} on {prefix}* also covers {}. End the prefix with a separator, as in {prefix}/*",
-        other.scopes
-    ))
+/// Explains a prefix that ends in the middle of a word of `other`.
+pub(super) fn too_wide(prefix: &str, other: &ScopePattern) -> String {
+    format!("{prefix}* also covers {other}. End the prefix with a separator, as in {prefix}/*")
 }

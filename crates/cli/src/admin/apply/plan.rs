@@ -11,6 +11,7 @@ use tenure_state_machine::policy::{Policies, Steal};
 use tenure_state_machine::quota::QuotaLimits;
 
 use super::file::Credential;
+use super::lint::{Index, too_wide};
 
 /// The lines of the report, in the order of their requests, and why the file cannot be applied.
 #[derive(Debug, Default)]
@@ -65,13 +66,42 @@ pub(super) struct PolicyListing {
 /// The body of `GET /v1/credentials`.
 #[derive(Deserialize)]
 pub(super) struct CredentialListing {
+    /// Sorted by ID.
     credentials: Vec<ListedCredential>,
+}
+
+impl CredentialListing {
+    fn get(&self, id: CredentialId) -> Option<&ListedCredential> {
+        self.credentials.get(self.credentials.binary_search_by_key(&id, |one| one.id).ok()?)
+    }
+
+    /// The scopes in the roles of the cluster's credentials.
+    pub(super) fn scopes(&self) -> Vec<ScopePattern> {
+        let grants = self.credentials.iter().flat_map(|one| &one.grants.scopes);
+        let pattern = |grant: &ListedGrant| match (&grant.scope, &grant.scope_prefix) {
+            (Some(scope), _) => ScopePattern::Exact(scope.clone()),
+            (None, prefix) => ScopePattern::Prefix(prefix.clone().unwrap_or_default()),
+        };
+        grants.map(pattern).collect()
+    }
+}
+
+#[derive(Deserialize)]
+struct ListedGrants {
+    scopes: Vec<ListedGrant>,
+}
+
+#[derive(Deserialize)]
+struct ListedGrant {
+    scope: Option<String>,
+    scope_prefix: Option<String>,
 }
 
 #[derive(Deserialize)]
 struct ListedCredential {
     id: CredentialId,
     name: String,
+    grants: ListedGrants,
     expires_ms: Option<u64>,
 }
 
@@ -178,7 +208,7 @@ impl Plan {
                 ("rotate", put)
             }
         };
-        if let Some(existing) = listing.credentials.iter().find(|one| one.id == *id) {
+        if let Some(existing) = listing.get(*id) {
             if !name.is_empty() && existing.name != *name {
                 detail += &format!("; it keeps the name {:?}", existing.name);
             }
@@ -213,6 +243,20 @@ impl Plan {
 }
 
 impl Credential {
+    /// Why the role must not be created: one of its prefixes ends inside a word of a scope in `roles`.
+    /// Its own scopes do not count.
+    pub(super) fn overreach(&self, roles: &Index<'_>) -> Option<String> {
+        let own = || self.grants.scopes.iter().map(|grant| &grant.scope);
+        own().find_map(|scopes| {
+            let ScopePattern::Prefix(prefix) = scopes else { return None };
+            let other = roles.split_by(prefix).find(|other| !own().any(|it| it == *other))?;
+            Some(format!(
+                "its role would reach another credential's records: {}",
+                too_wide(prefix, other)
+            ))
+        })
+    }
+
     pub(super) fn request(&self, principal: &Principal, reinstate: bool, dry_run: bool) -> Request {
         let body = json!({
             "name": self.name, "role": self.role, "secret_sha256": principal.hex(),
