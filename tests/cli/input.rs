@@ -128,10 +128,10 @@ fn a_node_warns_of_a_misspelled_variable_and_writes_its_audit_log_to_stdout() {
     fs::write(path("tenure.toml"), settings).unwrap();
     let node = |command: &str| {
         let mut node = tenure(&[command, "--config", path("tenure.toml").to_str().unwrap()]);
-        node.env("TENURE_DATADIR", "typo");
+        node.env("TENURE_DATA_PATH", "typo");
         node
     };
-    let warning = "TENURE_DATADIR is not a setting: did you mean TENURE_DATA_DIR?";
+    let warning = "TENURE_DATA_PATH is not a setting: did you mean TENURE_DATA_DIR?";
     let refused = String::from_utf8(node("server").output().unwrap().stderr).unwrap();
     assert!(refused.contains(warning) && refused.contains("--data-dir is required"), "{refused}");
     assert!(String::from_utf8(node("doctor").output().unwrap().stdout).unwrap().contains(warning));

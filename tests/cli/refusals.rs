@@ -276,3 +276,23 @@ fn a_large_file_is_checked_in_little_time_and_against_the_limits() {
     desk.write("file", &(entries(POLICIES, policy) + &quotas + &teams));
     assert!(desk.capped("apply file --check").contains("file is valid"));
 }
+
+#[test]
+fn settings_that_would_silently_mean_something_else_are_refused() {
+    let (cluster, mut desk) = (Cluster::of(1), Desk::new());
+    desk.write("client.toml", "endpoints = []");
+    desk.refuses("list --config client.toml", "client.toml has no endpoints");
+    desk.ok(&format!("list --config client.toml --endpoints {}", cluster.endpoints()));
+
+    // A node that accepted its settings would fail for another reason, because its ports are taken.
+    let node = cluster.node(1);
+    let settings = format!("id = 1\nhttp = '{}'\nrpc = '{}'\n", node.http, node.rpc);
+    desk.write("node.toml", &format!("{settings}data_dir = ''"));
+    desk.refuses("server --config node.toml", "data_dir must not be empty");
+    desk.write("node.toml", &format!("{settings}data_dir = '.'"));
+    desk.refuses("server --config node.toml", "cannot listen");
+    desk.variables = vec![("TENURE_HTTP_CLIENTCA", String::new())];
+    desk.refuses("server --config node.toml", "cannot listen");
+    desk.variables = vec![("TENURE_HTTP_CLIENTCA", "ca.crt".to_owned())];
+    desk.refuses("server --config node.toml", "TENURE_HTTP_CLIENT_CA? Correct or unset it");
+}

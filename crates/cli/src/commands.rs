@@ -314,8 +314,9 @@ impl Cli {
         help::grouped(lenient(Self::command()))
     }
 
-    fn unknown_variables() -> Vec<String> {
-        let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    fn unknown_variables() -> config::UnknownVariables {
+        let names = std::env::vars_os().filter(|(_, value)| !value.is_empty());
+        let names = names.filter_map(|(name, _)| name.into_string().ok());
         variables::unknown(&Self::command(), &names.collect())
     }
 

@@ -77,12 +77,13 @@ impl Finding {
 /// Prints all findings. The exit code is 1 if one of them is a problem.
 pub(crate) async fn run(
     args: config::Args,
-    unknown_variables: Vec<String>,
+    unknown: config::UnknownVariables,
     format: Format,
 ) -> anyhow::Result<ExitCode> {
     let mut findings = examine(args).await;
-    let unknown = |found| Finding::warning("variable", found, "correct its name, or unset it");
-    findings.extend(unknown_variables.into_iter().map(unknown));
+    let advice = "correct its name, or unset it";
+    findings.extend(unknown.misspelled.iter().map(|it| Finding::problem("variable", it, advice)));
+    findings.extend(unknown.others.iter().map(|it| Finding::warning("variable", it, advice)));
     match format {
         Format::Json => {
             let findings = serde_json::to_value(&findings).context("cannot write the findings")?;

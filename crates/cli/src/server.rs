@@ -65,12 +65,17 @@ const END_WITHIN: Duration = Duration::from_secs(3);
 /// Time limit for a node that was asked to stop. It drains its requests for up to 10 s of this.
 const STOP_WITHIN: Duration = Duration::from_secs(20);
 
-/// Runs a node until a signal stops it. `warnings` are about its settings.
+/// Runs a node until a signal stops it.
 ///
 /// # Errors
 /// When the log cannot be started. All later errors are logged, and are in the exit code.
-pub(crate) fn run(args: Args, warnings: &[String]) -> anyhow::Result<ExitCode> {
-    let checked = args.resolve().and_then(|config| {
+pub(crate) fn run(args: Args, unknown: &config::UnknownVariables) -> anyhow::Result<ExitCode> {
+    let warnings = &unknown.others;
+    let checked = match &unknown.misspelled[..] {
+        [] => args.resolve(),
+        misspelled => Err(anyhow::anyhow!("{} Correct or unset it", misspelled.join(" "))),
+    };
+    let checked = checked.and_then(|config| {
         let (filter, security) = (log_filter(&config)?, security(&config)?);
         Ok((config, filter, security))
     });

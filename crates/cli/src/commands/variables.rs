@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::Command;
 
 use crate::common::input::nearest;
+use crate::server::config::UnknownVariables;
 
 const PREFIX: &str = "TENURE_";
 /// Variables without a flag: those of clients and their test helpers, and those that `tenure run` and
@@ -21,24 +22,40 @@ const WITHOUT_FLAG: [&str; 9] = [
     "EFFECTS",
 ];
 
-/// A warning for each of these variables that no command reads. It names the nearest setting of a
-/// node, and never a value.
-pub(super) fn unknown(tenure: &Command, given: &BTreeSet<String>) -> Vec<String> {
+/// The variables among `given` that no command reads. A message names the nearest setting of a node,
+/// and never a value.
+pub(super) fn unknown(tenure: &Command, given: &BTreeSet<String>) -> UnknownVariables {
     let known = variables_of(tenure);
     let settings = tenure.find_subcommand("server").map(variables_of).unwrap_or_default();
-    let warning = |name: &String| {
-        let upper = name.to_uppercase();
-        let rest = upper.strip_prefix(PREFIX)?;
+    let mut unknown = UnknownVariables::default();
+    for name in given {
+        let upper = name.to_uppercase().replace(['-', '.'], "_");
+        let Some(rest) = upper.strip_prefix(PREFIX) else { continue };
         let is_known = upper == *name && (known.contains(rest) || WITHOUT_FLAG.contains(&rest));
         if is_known || is_service_link(name, given) {
-            return None;
+            continue;
         }
-        Some(match nearest(rest, settings.iter().copied()) {
-            Some(setting) => format!("{name} is not a setting: did you mean {PREFIX}{setting}?"),
-            None => format!("{name} is not a setting: `tenure server --help` lists them"),
-        })
-    };
-    given.iter().filter_map(warning).collect()
+        let asks = |setting| format!("{name} is not a setting: did you mean {PREFIX}{setting}?");
+        if let Some(setting) = meant(rest, &settings) {
+            unknown.misspelled.push(asks(setting));
+        } else if let Some(setting) = nearest(rest, settings.iter().copied()) {
+            unknown.others.push(asks(setting));
+        } else {
+            unknown
+                .others
+                .push(format!("{name} is not a setting: `tenure server --help` lists them"));
+        }
+    }
+    unknown
+}
+
+/// The setting from which `name` differs only in separators, or in one letter.
+fn meant<'a>(name: &str, settings: &BTreeSet<&'a str>) -> Option<&'a str> {
+    let letters = |name: &str| name.replace('_', "");
+    let distance = |setting: &str| strsim::osa_distance(&letters(name), &letters(setting));
+    let setting = settings.iter().copied().min_by_key(|setting| distance(setting))?;
+    // TENURE_UID is no misspelled TENURE_ID. The short settings are required, so a typo is refused anyway.
+    (distance(setting) <= usize::from(setting.len() > 3)).then_some(setting)
 }
 
 /// The variables of a command and its subcommands, without the prefix.
@@ -63,7 +80,23 @@ mod tests {
     use crate::commands::Cli;
 
     fn warnings(names: &str) -> Vec<String> {
+        let UnknownVariables { misspelled, others } = found(names);
+        [misspelled, others].concat()
+    }
+
+    fn found(names: &str) -> UnknownVariables {
         unknown(&Cli::command(), &names.split_whitespace().map(str::to_owned).collect())
+    }
+
+    #[test]
+    fn only_case_separators_or_one_letter_make_a_misspelling() {
+        let wrong =
+            "TENURE_HTTP_CLIENTCA TENURE_HTTP_CLEINT_CA TENURE_TLS-CA tenure_memory TENURE_VOTER";
+        assert_eq!(found(wrong).misspelled.len(), 5);
+        assert_eq!(
+            found("TENURE_UID TENURE_IMAGE TENURE_VERSION TENURE_HEARTBEAT").others.len(),
+            4
+        );
     }
 
     #[test]

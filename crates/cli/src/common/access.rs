@@ -101,18 +101,24 @@ impl Access {
         self.keys_over(&self.configured()?, addresses)
     }
 
-    /// The endpoints, and the keys for them. They are the `given` ones, or those of the file, or else
-    /// the list `default`.
+    /// The endpoints, and the keys for them. They are the `given` ones, or those of the file.
+    /// Without a file, the list `default` applies.
     pub(crate) fn cluster(
         &self,
         given: &[List<String>],
         default: &str,
     ) -> Result<(Vec<String>, Keys), Invalid> {
         let configured = self.configured()?;
-        let endpoints = [input::items(given), configured.endpoints.clone()]
-            .into_iter()
-            .find(|endpoints| !endpoints.is_empty())
-            .unwrap_or_else(|| list(default).map(str::to_owned).collect());
+        let listed = [input::items(given), configured.endpoints.clone()];
+        let endpoints = match (listed.into_iter().find(|it| !it.is_empty()), &self.config) {
+            (Some(endpoints), _) => endpoints,
+            (None, None) => list(default).map(str::to_owned).collect(),
+            // The command would go to whatever cluster runs on this machine.
+            (None, Some(file)) => {
+                let why = "has no endpoints: add them, or pass --endpoints";
+                return Err(Invalid::argument("config", format!("{} {why}", file.display())));
+            }
+        };
         let keys = self.keys_over(&configured, &endpoints)?;
         Ok((endpoints, keys))
     }

@@ -134,6 +134,14 @@ pub(crate) struct Config {
 #[error("{0}")]
 pub(crate) struct Misconfigured(pub(crate) String);
 
+/// A message for each `TENURE_*` variable that nothing reads.
+#[derive(Debug, Default)]
+pub(crate) struct UnknownVariables {
+    /// Each is almost a setting, so the node would run without a setting that it was meant to have.
+    pub(crate) misspelled: Vec<String>,
+    pub(crate) others: Vec<String>,
+}
+
 impl Args {
     /// These settings. If there are none at all, those of this machine's service. None if it has no
     /// service, either.

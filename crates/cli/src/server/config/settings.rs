@@ -316,6 +316,10 @@ pub(crate) enum LogFormat {
 
 pub(super) fn read(path: &Path) -> anyhow::Result<Settings> {
     let settings: Settings = input::read_toml(path).map_err(anyhow::Error::msg)?;
+    // It would mean the file's own folder.
+    let is_empty =
+        settings.data_dir.as_ref().is_some_and(|dir| dir.to_string_lossy().trim().is_empty());
+    anyhow::ensure!(!is_empty, "{}: data_dir must not be empty", path.display());
     Ok(settings.within(&Homes::of(path)))
 }
 
