@@ -296,3 +296,17 @@ fn settings_that_would_silently_mean_something_else_are_refused() {
     desk.variables = vec![("TENURE_HTTP_CLIENTCA", "ca.crt".to_owned())];
     desk.refuses("server --config node.toml", "TENURE_HTTP_CLIENT_CA? Correct or unset it");
 }
+
+/// A gateway on the same machine would pass anyone on.
+#[test]
+fn a_secured_node_on_loopback_keeps_its_metrics_from_strangers() {
+    let cluster = Secured::of(1);
+    let status = |more: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", "--cacert"]).arg(&cluster.ca);
+        let url = format!("https://{}/metrics", cluster.ports.http(1));
+        String::from_utf8(curl.args(more).arg(url).output().unwrap().stdout).unwrap()
+    };
+    let credential = fs::read_to_string(&cluster.credential_file).unwrap();
+    assert_eq!([status(&[]), status(&["--oauth2-bearer", credential.trim()])], ["401", "200"]);
+}

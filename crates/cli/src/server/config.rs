@@ -107,7 +107,7 @@ pub(crate) struct Config {
     pub(crate) tls: Option<TlsFiles>,
     /// The first admin credential. Only with `tls`.
     pub(crate) first_admin: Option<Principal>,
-    /// Whether metrics need no credential, whatever the address.
+    /// Whether metrics need no credential.
     pub(crate) metrics_open: bool,
     /// Whether addresses other than loopback are allowed without TLS.
     pub(crate) insecure: bool,

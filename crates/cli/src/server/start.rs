@@ -49,7 +49,6 @@ async fn start_as(
     let descriptors = raise_descriptors();
     let (rpc, http) = (listen(&config.bind_rpc).await?, listen(&config.bind_http).await?);
     let is_local = http.local_addr().is_ok_and(|address| address.ip().is_loopback());
-    let open_metrics = config.metrics_open || is_local;
     let is_reached = !is_local || !rpc.local_addr().is_ok_and(|address| address.ip().is_loopback());
     let insecure = config.insecure && is_reached;
     let audit = match &config.audit_log {
@@ -71,7 +70,7 @@ async fn start_as(
         storage,
         disk: (disk, config.data_dir.clone()),
         config: tenure_network::Config {
-            open_metrics,
+            open_metrics: config.metrics_open,
             insecure,
             memory: memory.requests(),
             ..network(config, descriptors)

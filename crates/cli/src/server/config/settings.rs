@@ -124,8 +124,7 @@ settings! {
         #[arg(value_name = "NAME,..")]
         #[serde(deserialize_with = "input::texts")]
         hosts: Vec<String>;
-        /// Serve metrics without a credential on a TLS node. On a loopback address, they need none
-        /// anyway
+        /// Serve metrics without a credential on a TLS node
         #[arg(
             value_name = "BOOL",
             num_args = 0..=1,
