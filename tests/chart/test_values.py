@@ -64,6 +64,7 @@ RCLONE = "backup.rclone.remote=s3:b,backup.rclone.secret=s"
         ("memory=1G", "memory"),
         ("settings.data-dir=/data", "settings.data_dir is set by the chart"),
         ("tls.existingSecret=a,tls.issuerRef.name=b", "exclude each other"),
+        ("tls.issuerRef.kind=ClusterIssuer,tls.issuerRef.name=b", "must be an Issuer"),
         ("monitoring.serviceMonitor=true", "needs monitoring.credentialSecret"),
         ("backup.rclone.remote=s3:b", "needs backup.rclone.secret"),
         ("drill=true", "a drill needs backups to read"),

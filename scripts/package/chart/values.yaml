@@ -100,8 +100,8 @@ tls:
   caSecret: ""
   # Or name a Secret with tls.crt, tls.key and ca.crt,
   existingSecret: ""
-  # or a cert-manager Issuer in this namespace, like `{kind: Issuer, name: tenure}`. Do not use a
-  # ClusterIssuer: it would give a node's certificate to any namespace.
+  # or a cert-manager Issuer in this namespace, like `{kind: Issuer, name: tenure}`. A
+  # ClusterIssuer is refused, because it would give a node's certificate to any namespace.
   issuerRef: {}
 
 # `required` or `preferred`. With `required`, a pod stays pending rather than break the rule.

@@ -1,4 +1,4 @@
-# Saves a backup every hour, and keeps the newest one of each incarnation. Give it a credential,
+# Saves a backup every hour, and keeps the newest 24. Give it a credential,
 # and name this file in kustomization.yaml:
 #
 #   tenure credential create --role admin --name backup --out backup.credential
@@ -38,7 +38,7 @@ spec:
           containers:
             - name: backup
               image: tenure
-              args: ["backup", "save", "/backup", "--keep=1"]
+              args: ["backup", "save", "/backup", "--keep=24"]
               env:
                 - name: TENURE_ENDPOINTS
                   value: tenure.tenure.svc:7701
@@ -69,7 +69,7 @@ spec:
                 secretName: tenure-backup
                 defaultMode: 288 # 0440
 ---
-# Room for three backups. Choose a storage class that does not fail together with the nodes' disks.
+# Room for 25 backups of 6 GB. Choose a storage class that does not fail together with the nodes' disks.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -78,4 +78,4 @@ spec:
   accessModes: [ReadWriteOnce]
   resources:
     requests:
-      storage: 20Gi
+      storage: 150Gi

@@ -10,6 +10,10 @@
 {{- fail "tls.existingSecret and tls.issuerRef exclude each other" }}
 {{- end }}
 
+{{- if eq (toString (.Values.tls.issuerRef).kind) "ClusterIssuer" }}
+{{- fail "tls.issuerRef must be an Issuer: any namespace can get a node's certificate from a ClusterIssuer, and act as a node" }}
+{{- end }}
+
 {{- with .Values.monitoring }}
 {{- if and .serviceMonitor (not .credentialSecret) (not $.Values.settings.metrics_open) }}
 {{- fail "monitoring.serviceMonitor needs monitoring.credentialSecret, or settings.metrics_open=true" }}
