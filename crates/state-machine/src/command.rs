@@ -17,7 +17,7 @@ use crate::name::{Name, check_scope};
 use crate::name_key::NameKey;
 use crate::payload::Payload;
 use crate::placement::PlacementChange;
-use crate::policy::SetPolicy;
+use crate::policy::{SetPolicy, Steal};
 use crate::quota::{CountRecords, QuotaChange};
 use crate::text::{Attempt, Fingerprint, Holder};
 use crate::token::Token;
@@ -314,6 +314,9 @@ impl Command {
             // No scope has one, so the policy would protect nothing.
             Self::PrefixPolicy(policy) if policy.scope.contains(':') => {
                 return Err(Invalid::argument("scope_prefix", "must not contain ':'"));
+            }
+            Self::PrefixPolicy(SetPolicy { scope, steal: Steal::Manual }) => {
+                ScopePattern::Prefix(scope.clone()).check_new()?;
             }
             Self::PrefixPolicy(policy) => ScopePattern::Prefix(policy.scope.clone()).check()?,
             Self::Release(_) | Self::Abandon(_) | Self::HandOver(_) | Self::Erase(_) => {}

@@ -130,10 +130,10 @@ impl QuotaChange {
     /// # Errors
     /// [`Invalid::Argument`] on the field.
     pub fn check(&self) -> Result<(), Invalid> {
-        self.scope().check()?;
-        let Self::Set { limits: QuotaLimits { records, per_second }, .. } = self else {
-            return Ok(());
+        let Self::Set { scope, limits: QuotaLimits { records, per_second } } = self else {
+            return self.scope().check();
         };
+        scope.check_new()?;
         if let Some(records) = records {
             in_range("records", *records, 0, TOKEN_MAX)?;
         }

@@ -249,7 +249,7 @@ impl ScopeGrant {
             ScopePattern::Prefix(prefix) if prefix.chars().count() > SCOPE_CHARS => {
                 invalid(format!("a prefix must have at most {SCOPE_CHARS} characters"))
             }
-            ScopePattern::Exact(_) | ScopePattern::Prefix(_) => Ok(()),
+            ScopePattern::Exact(_) | ScopePattern::Prefix(_) => self.scope.check_new(),
         }
     }
 }
@@ -274,6 +274,16 @@ impl ScopePattern {
             Self::Exact(scope) => check_scope(scope),
             Self::Prefix(prefix) => in_length("scope_prefix", prefix, 0, SCOPE_CHARS),
         }
+    }
+
+    /// As [`ScopePattern::check`], for a new entry. One that is stored with control characters, which no
+    /// scope has, can still be removed.
+    pub(crate) fn check_new(&self) -> Result<(), Invalid> {
+        self.check()?;
+        if self.text().contains(char::is_control) {
+            return Err(Invalid::argument("scope_prefix", "must not contain control characters"));
+        }
+        Ok(())
     }
 
     /// Whether the pattern includes a scope.
