@@ -1,12 +1,15 @@
 //! Ordinary commands that would destroy, leak or miss something, and the similar ones that must work.
 
 use std::fs::{self, File, Permissions};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tenure_api::body::HTTP_HEAD_BYTES;
 use tenure_jepsen::cluster::Cluster;
 use tenure_jepsen::process::{binary, tenure};
 use tenure_jepsen::secured::Secured;
@@ -309,4 +312,31 @@ fn a_secured_node_on_loopback_keeps_its_metrics_from_strangers() {
     };
     let credential = fs::read_to_string(&cluster.credential_file).unwrap();
     assert_eq!([status(&[]), status(&["--oauth2-bearer", credential.trim()])], ["401", "200"]);
+}
+
+#[test]
+fn a_prefix_with_a_control_character_is_refused_but_can_be_removed() {
+    let cluster = Cluster::of(1);
+    let desk = Desk::of(&cluster);
+    for line in ["quota set a\u{1b}* --records 1", "lease policy a\u{9b}* manual"] {
+        desk.refuses(line, "control characters");
+    }
+    desk.ok("lease policy a\u{9b}* auto");
+    desk.refuses("quota rm a\u{1b}*", "absent");
+}
+
+#[test]
+fn a_head_beyond_the_limit_is_refused_even_if_it_arrives_at_once() {
+    let cluster = Cluster::of(1);
+    for (bytes, status) in
+        [(HTTP_HEAD_BYTES - 100, b"HTTP/1.1 200"), (HTTP_HEAD_BYTES + 100, b"HTTP/1.1 431")]
+    {
+        let mut node = TcpStream::connect(&cluster.node(1).http).unwrap();
+        let head =
+            format!("GET /livez HTTP/1.1\r\nHost: localhost\r\nX: {}\r\n\r\n", "a".repeat(bytes));
+        node.write_all(head.as_bytes()).unwrap();
+        let mut line = [0; 12];
+        node.read_exact(&mut line).unwrap();
+        assert_eq!(&line, status);
+    }
 }

@@ -199,3 +199,11 @@ def test_an_answer_that_comes_before_the_end_of_an_upload_is_passed_on(start, up
     upstream.before_body = refuses_and_closes
     proxy = start("--single-tenant", "--max-body=8000000")
     assert {proxy.post(body=bytes(8_000_000)).status for _ in range(10)} == {401}
+
+
+@pytest.mark.parametrize(("size", "is_passed"), [(60_000, True), (70_000, False)])
+def test_a_head_passes_only_within_its_limit(proxy, upstream, size, is_passed):
+    answer = proxy.raw(b"GET /other HTTP/1.1\r\nHost: a\r\nX-A: " + b"a" * size + b"\r\n\r\n")
+    # The upstream has a limit of its own.
+    is_refused = answer.status == 431 and "server" not in answer.headers
+    assert (is_refused, len(upstream.seen)) == (not is_passed, int(is_passed))

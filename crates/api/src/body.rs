@@ -28,7 +28,9 @@ pub const HTTP_BODY_BYTES: usize = 8 * 1024 * 1024;
 /// Longest address of a node, in bytes: a DNS name, a colon and a port.
 const ADDRESS_BYTES: usize = 255 + 6;
 /// Longest reason of an operator, in characters.
-const REASON_CHARS: usize = 200;
+pub const REASON_CHARS: usize = 200;
+/// The maximum size of the request line and headers of a request to a node, in bytes.
+pub const HTTP_HEAD_BYTES: usize = 16 * 1024;
 
 /// `{scope, key, attempt?, holder?, lease_ms?, ttl_ms?, wait_ms?, fingerprint?, not_after_ms?}`
 ///

@@ -54,6 +54,7 @@ mod webhook;
 pub use principal::Principal;
 pub use proxy::Proxy;
 pub use settings::{Mode, Route, Settings};
+pub use target::HEAD_BYTES;
 pub use tls::CallerTls;
 pub use upstream::Url;
 pub use webhook::{Encoding, Hash, KeySource, Scheme, Webhook};

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Beside these, all bytes above ASCII are escaped.
 const ESCAPED: &AsciiSet = &AsciiSet::EMPTY.add(b'"').add(b'<').add(b'>').add(b'`');
 /// Most bytes in the head of a request.
-pub(crate) const HEAD_BYTES: usize = 64 * 1024;
+pub const HEAD_BYTES: usize = 64 * 1024;
 
 /// Among the extensions of a request whose target was escaped: the target as it came.
 #[derive(Debug, Clone)]

@@ -22,6 +22,7 @@ use hyper::StatusCode;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tenure_api::body::HTTP_HEAD_BYTES;
 use tenure_api::gateway::UPGRADE_PATH;
 use tenure_api::{Refusal, Response};
 use tenure_transport::{Listener, Socket};
@@ -45,8 +46,6 @@ use crate::router::logins::Login;
 const HANDSHAKE: Duration = Duration::from_secs(5);
 /// Time for the head of a request to arrive. Also the longest pause between two requests.
 const HEAD: Duration = Duration::from_secs(30);
-/// Most bytes in the head of a request.
-const HEAD_BYTES: usize = 16 * 1024;
 /// Time for requests in flight to end when the node stops.
 const DRAIN: Duration = Duration::from_secs(10);
 /// A hangup does not drop these requests. A batch watches for one itself, once its body is read.
@@ -100,7 +99,9 @@ async fn serve(
     let mut http = http1::Builder::new();
     // Otherwise hyper drops a request that arrives together with the end of its connection.
     http.half_close(true);
-    http.timer(TokioTimer::new()).header_read_timeout(HEAD).max_buf_size(HEAD_BYTES);
+    http.timer(TokioTimer::new()).header_read_timeout(HEAD).max_buf_size(HTTP_HEAD_BYTES);
+    // The buffer's limit alone passes a larger head that arrives in one read.
+    http.max_header_size(HTTP_HEAD_BYTES);
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         let origin = Origin::of(request.headers(), from, app);
         let login = Login::new(&app.logins, from, origin.authority);

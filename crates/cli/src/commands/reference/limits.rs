@@ -56,6 +56,9 @@ fn requests() -> String {
         "list page" => "{} records; {} by default", frame::PAGE_MAX, frame::PAGE_DEFAULT;
         "purge" => "{} records; {} by default", limits::PURGE_MAX, limits::PURGE_DEFAULT;
         "HTTP body" => "{}", size(body::HTTP_BODY_BYTES);
+        "HTTP request line and headers" => "100 headers, with {} in total; {} for the proxy",
+            size(body::HTTP_HEAD_BYTES), size(tenure_proxy::HEAD_BYTES);
+        "an operator's `reason`" => "{} characters", body::REASON_CHARS;
         "native request" => "{}", size(frame::REQUEST_BYTES);
         "requests in flight per native connection" => "{}", frame::IN_FLIGHT;
         "log entry" => "{} commands or names, and {}; a larger command gets its own entry",
