@@ -36,6 +36,10 @@ pub enum Blocked {
     /// violation.
     #[error("it is unknown whether the receipt's transaction commits")]
     Unknown,
+    /// The transaction was rolled back because its receipt could not be stored: for example, the table
+    /// is missing, the connection failed, or the result cannot be encoded.
+    #[error("the receipt could not be stored, so its transaction has not committed")]
+    Failed,
 }
 
 #[derive(Debug, Clone)]
@@ -76,7 +80,7 @@ impl Steps {
 
     /// Whether the database may hold an effect for this record.
     pub(crate) fn any(&self) -> bool {
-        !self.0.lock().states.is_empty()
+        self.0.lock().states.values().any(|state| !matches!(state, State::Blocked(Blocked::Failed)))
     }
 
     pub(crate) fn blocked(&self) -> Option<Blocked> {
@@ -103,6 +107,11 @@ impl Step<'_> {
 
     pub(crate) fn rolled_back(&mut self) {
         self.on_drop.clone_from(&self.before);
+    }
+
+    /// As [`Step::rolled_back`], if the cause is the receipt and not the callback.
+    pub(crate) fn failed(&mut self) {
+        self.on_drop = self.before.clone().or(Some(State::Blocked(Blocked::Failed)));
     }
 
     pub(crate) fn block(&mut self, blocked: Blocked) -> Blocked {
@@ -136,6 +145,16 @@ mod tests {
         assert_eq!(steps.blocked(), Some(Blocked::Unknown));
         steps.begin("").unwrap().committed();
         assert_eq!(steps.blocked(), None);
+    }
+
+    #[test]
+    fn a_failed_receipt_blocks_the_record_but_is_no_effect() {
+        let steps = Steps::default();
+        steps.begin("").unwrap().failed();
+        assert_eq!((steps.blocked(), steps.any()), (Some(Blocked::Failed), false));
+        steps.begin("").unwrap().block(Blocked::Unknown);
+        steps.begin("").unwrap().failed();
+        assert_eq!((steps.blocked(), steps.any()), (Some(Blocked::Unknown), true));
     }
 
     #[test]

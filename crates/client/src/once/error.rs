@@ -121,7 +121,7 @@ impl<T, E> OnceError<T, E> {
                 token: lease.token(),
                 fingerprint_differs: false,
             }),
-            Blocked::Unfinished | Blocked::Unknown => Self::Receipt(blocked),
+            Blocked::Unfinished | Blocked::Unknown | Blocked::Failed => Self::Receipt(blocked),
         }
     }
 

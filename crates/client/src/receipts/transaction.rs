@@ -70,9 +70,9 @@ impl LeaseHandle {
     /// [`Receipt::step`].
     ///
     /// # Errors
-    /// The error of `body`, after a rollback, or a [`ReceiptError`]. After a [`Blocked`] error or a
-    /// commit with an unknown outcome, the action's result is not stored, even if the action
-    /// ignores the error, unless a retry of this transaction succeeds.
+    /// The error of `body`, after a rollback, or a [`ReceiptError`]. After a failure of the receipt
+    /// itself or a commit with an unknown outcome, the lease is [`Blocked`]: the action's result is not
+    /// stored, even if the action ignores the error, unless a retry of this transaction succeeds.
     ///
     /// # Dropping the future
     /// The transaction is rolled back. If its commit was already sent, it may commit, and the lease
@@ -225,7 +225,8 @@ impl Call<'_> {
         let mut step =
             self.begin_step(self.steps.unwrap_or(&unshared)).map_err(ReceiptError::from)?;
         for _ in 0..CLAIMS {
-            let mut tx = begin(db).await.map_err(ReceiptError::of)?;
+            let mut tx =
+                begin(db).await.map_err(|error| fail::<E>(&mut step, ReceiptError::of(error)))?;
             let mut attempt = Attempt::new(self.name, self.step, self.table.name(A::DIALECT));
             let uncommitted = match attempt.claim::<A>(&mut tx, self.fingerprint, self.wait).await {
                 Ok(Claim::Inserted) => 'body: {
@@ -245,7 +246,7 @@ impl Call<'_> {
                             return Ok(value);
                         }
                         Ok(false) => Err(block(&mut step, Blocked::Unfinished)),
-                        Err(error) => Err(error.into()),
+                        Err(error) => Err(fail(&mut step, error)),
                     }
                 }
                 Ok(Claim::Exists(stored)) => self.replay(form, stored, &mut step).map_err(E::from),
@@ -254,7 +255,7 @@ impl Call<'_> {
                     roll_back::<A>(tx).await;
                     continue;
                 }
-                Err(error) => Err(error.into()),
+                Err(error) => Err(fail(&mut step, error)),
             };
             roll_back::<A>(tx).await;
             return uncommitted;
@@ -313,6 +314,11 @@ fn committed<A: Adapter>(
 
 fn block<E: From<ReceiptError>>(step: &mut Step<'_>, blocked: Blocked) -> E {
     ReceiptError::Blocked(step.block(blocked)).into()
+}
+
+fn fail<E: From<ReceiptError>>(step: &mut Step<'_>, error: ReceiptError) -> E {
+    step.failed();
+    error.into()
 }
 
 fn unstorable(unwritten: Unwritten) -> ReceiptError {
