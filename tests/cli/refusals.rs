@@ -256,6 +256,11 @@ fn no_credential_is_created_whose_prefix_ends_inside_a_word_of_another() {
     desk.refuses("apply file", "pay* also covers payroll/*");
     declare(&[("a", "pay/*,mail*,mailbox")]);
     desk.ok("apply file");
+    declare(&[("c", "mailer")]);
+    desk.refuses(
+        "apply file --strict",
+        "an existing credential's role on mail* also covers mailer",
+    );
     // An existing role cannot change, so it must not block the file.
     declare(&[("a", "pay/*,mail*,mailbox"), ("c", "mailer")]);
     assert_eq!(desk.ok("apply file")["changes"], 1);

@@ -194,8 +194,8 @@ impl Cluster<'_> {
             }
             listing => listing?,
         };
-        let (existing, grants) =
-            (listing.scopes(), declared.credentials.values().flat_map(|it| &it.grants.scopes));
+        let existing = listing.undeclared_scopes(&declared.credentials);
+        let grants = declared.credentials.values().flat_map(|it| &it.grants.scopes);
         let roles = lint::Index::new(grants.map(|grant| &grant.scope).chain(&existing));
         // The caller's own secret is rotated last, because its overlap can be zero.
         let own = self.access.1.credential.as_ref().and_then(|it| Principal::from_text(&it.0).ok());
@@ -218,7 +218,10 @@ impl Cluster<'_> {
                         false => plan.problems.push(format!("credential {id}: {why}")),
                     }
                 }
-                Ok(change) => plan.credential(credential, request(false), &change, &listing),
+                Ok(change) => {
+                    plan.warnings.extend(credential.exposure(&existing));
+                    plan.credential(credential, request(false), &change, &listing);
+                }
                 Err(Stop::Problem(invalid)) if invalid.status == 400 => {
                     let detail = http::detail(&invalid).replace("secret_sha256", "secret_file");
                     if !reinstate && has_tombstone(&invalid) {

@@ -1,6 +1,6 @@
 //! Compares what a file declares with what the cluster has. It sends no request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::Method;
 use serde::{Deserialize, Serialize};
@@ -75,9 +75,13 @@ impl CredentialListing {
         self.credentials.get(self.credentials.binary_search_by_key(&id, |one| one.id).ok()?)
     }
 
-    /// The scopes in the roles of the cluster's credentials.
-    pub(super) fn scopes(&self) -> Vec<ScopePattern> {
-        let grants = self.credentials.iter().flat_map(|one| &one.grants.scopes);
+    /// The scopes in the roles of the cluster's credentials that the file does not declare.
+    pub(super) fn undeclared_scopes(
+        &self,
+        declared: &BTreeMap<CredentialId, Credential>,
+    ) -> BTreeSet<ScopePattern> {
+        let others = self.credentials.iter().filter(|one| !declared.contains_key(&one.id));
+        let grants = others.flat_map(|one| &one.grants.scopes);
         let pattern = |grant: &ListedGrant| match (&grant.scope, &grant.scope_prefix) {
             (Some(scope), _) => ScopePattern::Exact(scope.clone()),
             (None, prefix) => ScopePattern::Prefix(prefix.clone().unwrap_or_default()),
@@ -254,6 +258,20 @@ impl Credential {
                 "its role would reach another credential's records: {}",
                 too_wide(prefix, other)
             ))
+        })
+    }
+
+    /// A warning if one of the `existing` prefixes ends inside a word of this role's scopes.
+    pub(super) fn exposure(&self, existing: &BTreeSet<ScopePattern>) -> Option<String> {
+        self.grants.scopes.iter().find_map(|grant| {
+            let (ScopePattern::Exact(text) | ScopePattern::Prefix(text)) = &grant.scope;
+            let (prefix, _) =
+                text.char_indices().map(|(at, _)| text.split_at(at)).find(|(start, rest)| {
+                    start.ends_with(char::is_alphanumeric)
+                        && rest.starts_with(char::is_alphanumeric)
+                        && existing.contains(&ScopePattern::Prefix((*start).to_owned()))
+                })?;
+            Some(format!("an existing credential's role on {}", too_wide(prefix, &grant.scope)))
         })
     }
 
