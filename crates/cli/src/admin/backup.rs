@@ -35,7 +35,7 @@ const SHOWN_BYTES: u64 = 1 << 24;
 #[command(after_help = "Examples:
   tenure backup save tenure.backup
   tenure backup save /backups --keep 24
-  tenure backup save - | ssh vault 'cat > tenure.backup'
+  tenure backup save - | ssh vault 'umask 077; cat > tenure.backup'
   tenure backup verify tenure.backup
   tenure backup inspect tenure.backup --scope mail
   # crontab entry for any number of machines; one of them saves a backup each hour:

@@ -79,8 +79,8 @@ pub(crate) struct Erase {
     #[arg(long, value_name = "N")]
     expect: Option<Expect>,
     /// After erasing, wait until the erased data is gone from every member's files; fail if a
-    /// member is unreachable. Each member rewrites its whole state. Requires the `operate`
-    /// permission
+    /// member is unreachable. Each member rewrites its whole state. Requires the role
+    /// `operator`
     #[arg(long)]
     scrub: bool,
     #[command(flatten)]
@@ -204,7 +204,7 @@ impl Erase {
         let erased = erase(client, request, slots, Some(count)).await?;
         if erased.kept > 0 && self.in_progress.is_none() {
             say(format_args!(
-                "tenure: {} records in progress are left, such as {running_keys:?}. Erase again when \
+                "tenure: records in progress are left ({}), such as {running_keys:?}. Erase again when \
                  their actions have ended, or pass --in-progress delete",
                 erased.kept
             ));

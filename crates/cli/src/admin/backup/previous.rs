@@ -47,7 +47,7 @@ impl Beginning {
         let what = if !self.origin.supersedes(&previous.origin) {
             format!("a backup of {}, and this is {}", previous.origin, self.origin)
         } else if self.is_stale && !previous.is_stale {
-            "a current backup, and this one is stale".to_owned()
+            "a backup that a majority confirmed, and this one is stale".to_owned()
         } else if self.origin == previous.origin && self.index < previous.index {
             "a newer backup".to_owned()
         } else {
