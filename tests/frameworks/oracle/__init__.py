@@ -1,0 +1,1 @@
+"""Compares each generated handler with itself, with and without a key."""

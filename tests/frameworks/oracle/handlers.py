@@ -1,0 +1,180 @@
+"""Generates handlers, as the steps that an application interprets."""
+
+from __future__ import annotations
+
+import itertools
+import random
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from oracle.setups import Setup
+
+ENDINGS = ("200", "302", "307", "401", "403", "422", "429", "500", "throw", "handled", "denied")
+SERIALIZABLE, READ_COMMITTED = "serializable", "read committed"
+MAXIMUM_DEPTH = 3
+
+
+@dataclass(frozen=True)
+class Step:
+    """README.md describes each ``op``."""
+
+    op: str
+    name: str = ""
+    steps: tuple[Step, ...] = ()
+    commits: bool = True
+    isolation: str = ""
+
+    def __str__(self) -> str:
+        op = self.op if self.commits else "rollback"
+        head = " ".join(filter(None, (op, self.name, self.isolation)))
+        return f"{head} [{', '.join(map(str, self.steps))}]" if self.steps else head
+
+
+@dataclass(frozen=True)
+class Handler:
+    steps: tuple[Step, ...]
+    ending: str = "200"
+
+    def __str__(self) -> str:
+        return f"{', '.join(map(str, self.steps))} -> {self.ending}"
+
+    def names(self, op: str, outside: tuple[str, ...] = ()) -> set[str]:
+        """The names of all steps with this ``op``, except for those inside certain blocks."""
+        return {step.name for step in walk(self.steps, outside) if step.op == op}
+
+    def asks_for(self, isolation: str) -> bool:
+        return any(step.isolation == isolation for step in walk(self.steps))
+
+    def repaired(self, setup: Setup) -> Handler:
+        """The same handler on a retry that meets no failure."""
+        return Handler(self.steps if setup.has_own_receipt else _repaired(self.steps))
+
+
+def walk(steps: tuple[Step, ...], outside: tuple[str, ...] = ()) -> Iterator[Step]:
+    for step in steps:
+        yield step
+        if step.op not in outside:
+            yield from walk(step.steps, outside)
+
+
+def _repaired(steps: tuple[Step, ...]) -> tuple[Step, ...]:
+    # An action that rolls back and then returns is done, so its rollback is no failure.
+    return tuple(
+        step
+        if step.op == "once"
+        else replace(step, steps=_repaired(step.steps), commits=True, isolation="")
+        for step in steps
+    )
+
+
+def transaction(*steps: Step, commits: bool = True, isolation: str = "") -> Step:
+    return Step("transaction", steps=steps, commits=commits, isolation=isolation)
+
+
+def lock(*steps: Step, name: str = "a") -> Step:
+    return Step("lock", name, steps)
+
+
+def once(*steps: Step, name: str = "a") -> Step:
+    return Step("once", name, steps)
+
+
+READ, DEPOSIT, WRITE = Step("read"), Step("deposit"), Step("write", "w1")
+
+
+def deposits(setup: Setup) -> Iterator[Handler]:
+    yield Handler((lock(transaction(DEPOSIT)),))
+    yield Handler((transaction(lock(DEPOSIT)),))
+    yield Handler((READ, lock(transaction(DEPOSIT))))
+    yield Handler((transaction(READ, lock(DEPOSIT)),))
+    if setup.commits_bare_writes:
+        yield Handler((lock(DEPOSIT),))
+
+
+def basic(setup: Setup) -> Iterator[Handler]:
+    """Each kind of step with each ending, so that a small sample misses none."""
+    bodies: list[tuple[Step, ...]] = [
+        (WRITE,),
+        (transaction(WRITE),),
+        (transaction(WRITE), transaction(Step("write", "w2"), commits=False)),
+        (once(transaction(WRITE)), once(Step("mail", "m1"), name="b")),
+    ]
+    for steps, ending in itertools.product(bodies, ENDINGS):
+        yield Handler(steps, ending)
+    yield Handler((transaction(once(WRITE), commits=False),), "500")
+    yield Handler((transaction(lock(WRITE), lock(Step("write", "w2"))),))
+    yield Handler((Step("outside", "o1"),), "500")
+    if setup.can_set_isolation:
+        yield Handler((transaction(WRITE, isolation=SERIALIZABLE),))
+    if setup.has_entities:
+        yield Handler((Step("edit", "edit"),))
+        yield Handler((transaction(WRITE), Step("edit", "edit")), "422")
+
+
+def generate(setup: Setup, seed: int) -> Handler:
+    draw = _Draw(setup, random.Random(seed))
+    return Handler(draw.steps(()), ENDINGS[seed % len(ENDINGS)])
+
+
+class _Draw:
+    """``around`` is the blocks that enclose a step, without their own steps."""
+
+    def __init__(self, setup: Setup, chance: random.Random) -> None:
+        self._setup, self._chance, self._numbers = setup, chance, itertools.count(1)
+        self._actions: list[Step] = []
+
+    def steps(self, around: tuple[Step, ...]) -> tuple[Step, ...]:
+        count = self._chance.randint(1, 2 if around else 4)
+        return tuple(self._step(around) for _ in range(count))
+
+    def _step(self, around: tuple[Step, ...]) -> Step:
+        weights = {"write": 6, "read": 2}
+        if len(around) < MAXIMUM_DEPTH:
+            weights |= {"transaction": 6, "lock": 3}
+        if all(block.op != "once" for block in around):
+            weights |= {"once": 4, "outside": 1, "edit": int(self._setup.has_entities)}
+        op = self._chance.choices(list(weights), list(weights.values()))[0]
+        if op == "transaction":
+            return self._transaction(around)
+        if op == "lock":
+            # A lock is not reentrant, and other locks have other depths.
+            block = lock(name=f"l{sum(block.op == 'lock' for block in around)}")
+            return replace(block, steps=self.steps((*around, block)))
+        if op == "once":
+            return self._once(around)
+        if op in ("write", "outside"):
+            return self._effect(op)
+        return READ if op == "read" else Step("edit", "edit")
+
+    def _effect(self, op: str) -> Step:
+        if op == "write" and self._setup.has_orm and self._chance.random() < 0.4:
+            op = "add"
+        return Step(op, f"{op[0]}{next(self._numbers)}")
+
+    def _transaction(self, around: tuple[Step, ...]) -> Step:
+        is_nested = any(block.op == "transaction" for block in around)
+        commits = self._chance.random() < 0.7 or (is_nested and not self._setup.has_savepoints)
+        isolation = ""
+        if self._setup.can_set_isolation and all(block.op == "lock" for block in around):
+            lower = READ_COMMITTED if self._setup.dialect == "postgresql" else ""
+            isolation = self._chance.choices(["", SERIALIZABLE, lower], [10, 1, 1])[0]
+        block = transaction(commits=commits, isolation=isolation)
+        return replace(block, steps=self.steps((*around, block)))
+
+    def _once(self, around: tuple[Step, ...]) -> Step:
+        held = {block.name for block in around if block.op == "lock"}
+        earlier = [it for it in self._actions if not held & Handler((it,)).names("lock")]
+        is_nested = any(block.op == "transaction" for block in around)
+        if is_nested and not self._setup.has_savepoints:
+            earlier = [it for it in earlier if all(step.commits for step in walk(it.steps))]
+        if earlier and self._chance.random() < 0.4:
+            return self._chance.choice(earlier)
+        block = once(name=f"k{next(self._numbers)}")
+        if self._chance.random() < 0.25:
+            steps = (*[READ] * self._chance.randint(0, 1), self._effect("mail"))
+        else:
+            first = [self._step((*around, block)) for _ in range(self._chance.randint(0, 1))]
+            write = self._effect("write")
+            steps = (*first, self._chance.choice([write, transaction(write)]))
+        self._actions.append(replace(block, steps=steps))
+        return self._actions[-1]
