@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from oracle.handlers import SERIALIZABLE, Handler
+from oracle.handlers import SERIALIZABLE, Handler, walk
 from oracle.setups import Setup
 from oracle.stage import Seen
 
@@ -44,6 +44,20 @@ def _commits(case: Case) -> bool:
     return bool(case.writes() & case.unkeyed.rows.keys())
 
 
+def _is_rejected_in_request_transaction(case: Case) -> bool:
+    return case.setup.exposes_transaction and 400 <= case.unkeyed.status < 500
+
+
+def _commits_after_bare_write(case: Case) -> bool:
+    bare = case.handler.names("write", outside=("transaction",))
+    committed = [
+        step.name
+        for step in walk(case.handler.steps)
+        if step.op == "write" and step.name in case.unkeyed.rows
+    ]
+    return any(one in bare and later not in bare for one, later in zip(committed, committed[1:]))
+
+
 REFUSALS = (
     Refusal(
         "asks for a higher isolation level",
@@ -63,6 +77,15 @@ REFUSALS = (
         is_allowed=lambda case: case.handler.ending == "307" and bool(case.writes()),
         is_required=lambda case: case.handler.ending == "307" and _commits(case),
     ),
+    Refusal(
+        "writes directly through the request's transaction, commits a later write, and responds"
+        " with a 4xx",
+        "A savepoint cannot undo the first write and keep the second.",
+        is_allowed=lambda case: (
+            _is_rejected_in_request_transaction(case) and _commits_after_bare_write(case)
+        ),
+        is_required=lambda _: False,
+    ),
 )
 
 BARE_WRITE = Exemption(
@@ -70,7 +93,7 @@ BARE_WRITE = Exemption(
     "That object does not exist without a key, and the handler has committed nothing.",
     lambda case: (
         case.handler.names("write", outside=("transaction",))
-        if case.setup.exposes_transaction and 400 <= case.unkeyed.status < 500
+        if _is_rejected_in_request_transaction(case)
         else set()
     ),
 )
