@@ -68,7 +68,7 @@ REFUSALS = (
     Refusal(
         "throws, and an exception handler responds with a success",
         "Half of the handler's work would be stored as a success, and replayed.",
-        is_allowed=lambda case: case.handler.ending == "handled",
+        is_allowed=lambda case: case.handler.ending == "handled" and bool(case.writes()),
         is_required=lambda case: case.handler.ending == "handled" and _commits(case),
     ),
     Refusal(

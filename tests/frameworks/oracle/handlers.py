@@ -104,6 +104,8 @@ def basic(setup: Setup) -> Iterator[Handler]:
     yield Handler((transaction(once(WRITE), commits=False),), "500")
     yield Handler((transaction(lock(WRITE), lock(Step("write", "w2"))),))
     yield Handler((Step("outside", "o1"),), "500")
+    yield Handler((READ,), "307")
+    yield Handler((READ,), "handled")
     if setup.can_set_isolation:
         yield Handler((transaction(WRITE, isolation=SERIALIZABLE),))
     if setup.has_entities:
@@ -112,8 +114,19 @@ def basic(setup: Setup) -> Iterator[Handler]:
 
 
 def generate(setup: Setup, seed: int) -> Handler:
-    draw = _Draw(setup, random.Random(seed))
-    return Handler(draw.steps(()), ENDINGS[seed % len(ENDINGS)])
+    steps = _Draw(setup, random.Random(seed)).steps(())
+    if setup.dialect == "mysql":
+        steps = _without_locked_reads(steps, is_locked=False)
+    return Handler(steps, ENDINGS[seed % len(ENDINGS)])
+
+
+def _without_locked_reads(steps: tuple[Step, ...], *, is_locked: bool) -> tuple[Step, ...]:
+    """On MySQL, a write after such a read can fail even without a key. The deposits test that."""
+    return tuple(
+        replace(it, steps=_without_locked_reads(it.steps, is_locked=is_locked or it.op == "lock"))
+        for it in steps
+        if not (is_locked and it.op in ("read", "edit"))
+    )
 
 
 class _Draw:
