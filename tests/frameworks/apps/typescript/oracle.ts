@@ -47,7 +47,7 @@ function startExpress(): void {
       const status = await play(request, (name) => request.get(name));
       response.status(status).location("/").end();
     })
-    .use(forExpress.reportErrors, handleError)
+    .use(handleError)
     .listen(port, host);
 }
 
