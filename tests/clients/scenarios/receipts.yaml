@@ -322,6 +322,18 @@
     - ended: {outcome: error, message: {contains: CREATE TABLE IF NOT EXISTS tenure_receipts}}
     - lease: release
 
+- name: an action cannot hide a failure of its receipt
+  wrappers: [once]
+  databases: dialects
+  needs: [block-caught-failure]
+  steps:
+    - begin
+    - transact: {no_table: true, catch: true}
+    - began: {caught: true}
+    - open
+    - ended: {outcome: {any: [error, failed, not_recorded]}}
+    - lease: abandon
+
 - name: a sweep deletes only old receipts
   wrappers: [once]
   databases: dialects
