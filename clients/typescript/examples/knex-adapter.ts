@@ -9,5 +9,9 @@ export function knexAdapter(db: Knex): ReceiptAdapter<Knex.Transaction> {
     transaction: (fn) => db.transaction(fn),
     query: async (tx, _, values, parts) =>
       (await tx.raw<{ rows: unknown }>(parts.join("?"), values)).rows,
+    watchStatements: (tx, listener) =>
+      tx.on("query", ({ sql }: { sql: string }) => {
+        listener(sql);
+      }),
   };
 }

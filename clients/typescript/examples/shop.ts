@@ -25,7 +25,7 @@ export const PLAIN: IdempotencyOptions = {
 
 /** Step 2: writes commit with the response. A keyed request holds a connection while its handler runs. */
 export function withReceipts(pool: pg.Pool): IdempotencyOptions {
-  return { ...PLAIN, receipt: pool, rollbackOnError: true };
+  return { ...PLAIN, receipt: pool };
 }
 
 /** The verified user, by IDs that never change. The tenant is part of it, because a header selects it. */
@@ -40,7 +40,7 @@ export async function findPrincipal(
   return rows[0]?.principal;
 }
 
-/** `pool` must be the same object as the option `receipt`, or these writes commit by themselves. */
+/** `pool` must be the same object as the option `receipt`. */
 export function createOrder(pool: pg.Pool, owner: string, body: unknown): Promise<unknown> {
   const { cents } = body as { cents: number };
   return withTransaction(pool, async (tx: pg.PoolClient) => {
@@ -89,7 +89,7 @@ export async function serve(
   const app = express();
   // CORS goes before the middleware, and the body parser after it.
   app.use(middleware, express.json(), router);
-  app.use(reportErrors, renderError); // rollbackOnError needs this order
+  app.use(reportErrors, renderError); // in this order, so that Tenure sees the errors
 
   const server = app.listen(port, "127.0.0.1");
   await once(server, "listening");

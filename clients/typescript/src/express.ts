@@ -17,6 +17,7 @@ import type { HandlerResponse, IdempotencyOptions, MaybePrincipal } from "./idem
 import type { Problem } from "./idempotency/problem.js";
 import { RequestGuard } from "./idempotency/request-guard.js";
 import { runningOf } from "./idempotency/requests.js";
+import { watchRouterErrors } from "./idempotency/router-errors.js";
 import { Running } from "./idempotency/running.js";
 import type { Lease } from "./lease/hold.js";
 
@@ -60,8 +61,8 @@ export function failResponse(request: IncomingMessage, error?: unknown): void {
 }
 
 /**
- * An Express error middleware that passes a handler's error to Tenure. `rollbackOnError` and
- * `Unsure` need it. Add it after the routes, and before your own error handlers:
+ * An Express error middleware that passes a handler's error to Tenure. `Unsure` needs it, and so
+ * does `rollbackOnError` if Express's package `router` is older than 2.3. Add it after the routes, and before your own error handlers:
  * `app.use(reportErrors)`.
  */
 export function reportErrors(
@@ -96,6 +97,9 @@ export function idempotency<R extends IncomingMessage>(
   options: IdempotencyOptions<R> = {},
 ): ExpressIdempotency<R> {
   const guard = new RequestGuard(client, service, principal, options);
+  if (options.receipt !== undefined) {
+    watchRouterErrors();
+  }
   const run = async (request: R, response: ServerResponse, next: () => void) => {
     const admitted = await admit(guard, request, request, response);
     if (admitted instanceof Running) {

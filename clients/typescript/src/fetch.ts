@@ -10,6 +10,7 @@
 
 import type { Client } from "./client/client.js";
 import { HiddenDisconnect } from "./idempotency/disconnect.js";
+import { retryCause } from "./idempotency/finality.js";
 import type { HandlerResponse, IdempotencyOptions, MaybePrincipal } from "./idempotency/options.js";
 import type { Problem } from "./idempotency/problem.js";
 import { RequestGuard } from "./idempotency/request-guard.js";
@@ -116,6 +117,7 @@ export function idempotency<R extends Request = Request>(
         return response && { response };
       } catch (error) {
         admitted.hasRedirected = isRedirect(error);
+        admitted.hasRejected = isRejection(error);
         throw error;
       }
     };
@@ -143,4 +145,13 @@ function isRedirect(thrown: unknown): boolean {
   return (
     String(digest).startsWith("NEXT_REDIRECT") || [301, 302, 303, 307, 308].includes(status ?? 0)
   );
+}
+
+/** Both throw a 4xx in the same ways, as with Next.js's `forbidden()`. */
+function isRejection(thrown: unknown): boolean {
+  const { digest } = Object(thrown) as { digest?: unknown };
+  const [, ofNext] = /^NEXT_HTTP_ERROR_FALLBACK;(\d+)/.exec(String(digest)) ?? [];
+  const status = thrown instanceof Response ? thrown.status : Number(ofNext);
+  const fields = thrown instanceof Response ? [...thrown.headers] : [];
+  return status === 401 || (status >= 400 && retryCause({ status, fields }) === undefined);
 }

@@ -13,6 +13,7 @@ import {
   type ReceiptAdapter,
   poolSize,
 } from "./receipts/adapter.js";
+import { Lifetime } from "./receipts/lifetime.js";
 import { InvalidArgument } from "./value/errors.js";
 
 /**
@@ -88,7 +89,7 @@ export function prismaAdapter<Tx extends PrismaTransaction>(
         originalCode ?? meta?.driverAdapterError?.cause?.originalCode ?? meta?.code ?? conflict
       );
     },
-    guardQueries: guardPrisma,
+    guardQueries: (tx, guard) => (guard instanceof Lifetime ? guardPrisma(tx, guard) : undefined),
     poolInfo: poolOf(prisma, limits.timeout),
   };
 }

@@ -6,6 +6,7 @@
  */
 
 import { guardTypeorm } from "./adapters/typeorm-guard.js";
+import { watchStrayWrites } from "./adapters/typeorm-strays.js";
 import { Context } from "./call/context.js";
 import {
   type AdapterOptions,
@@ -39,7 +40,7 @@ export interface TypeormDataSource<Manager> {
 /**
  * The options of `@Transactional()` with {@link TypeormClsAdapter}. In a request's transaction,
  * `isolationLevel` cannot change the level: set the middleware's option `isolation` instead. A
- * higher level throws `ReceiptError` if that option is set, and otherwise logs a warning.
+ * higher level throws `ReceiptError`.
  */
 export interface TypeormTransactionOptions {
   readonly isolationLevel?: "READ COMMITTED" | "REPEATABLE READ" | "SERIALIZABLE";
@@ -80,11 +81,15 @@ export function typeormAdapter<Manager extends TypeormManager>(
   }
   const { connectionLimit, max } = Object(options.extra) as Record<string, unknown>;
   const root = () => dataSource.manager as Manager & Transactor<Manager>;
+  const own = (fn: (tx: Manager) => Promise<void>) => (tx: Manager) => {
+    watchStrayWrites(dataSource, dialect, tx);
+    return fn(tx);
+  };
   return {
     dialect,
     schema,
-    transaction: (fn) => root().transaction(fn),
-    transactionAt: (isolation, fn) => root().transaction(isolation.toUpperCase(), fn),
+    transaction: (fn) => root().transaction(own(fn)),
+    transactionAt: (isolation, fn) => root().transaction(isolation.toUpperCase(), own(fn)),
     query: (tx, sql, values) => tx.query(sql, values as never),
     guardQueries: (tx, guard) =>
       guard instanceof Lifetime ? guardTypeorm(dataSource, tx, guard) : undefined,
@@ -99,9 +104,9 @@ export function typeormAdapter<Manager extends TypeormManager>(
  * The adapter for `ClsPluginTransactional` of `nestjs-cls`, in place of
  * `TransactionalAdapterTypeOrm`. In a deduplicated request whose middleware has the option
  * `receipt` on the same `DataSource`, `txHost.tx` is the request's transaction, and the outermost
- * `@Transactional()` is a savepoint in it. Inside that savepoint, the propagations `RequiresNew`
- * and `NotSupported` leave the request's transaction, so their writes commit even if the request
- * fails. Outside such a request, `@Transactional()` uses an ordinary transaction.
+ * `@Transactional()` is a savepoint in it. Inside that savepoint, the propagation `RequiresNew`
+ * leaves the request's transaction, so its writes commit even if the request fails. Any other write
+ * beside the request's transaction is refused. Outside such a request, `@Transactional()` uses an ordinary transaction.
  *
  * Inside `@Transactional()`, `commitTransaction()` and `rollbackTransaction()` of
  * `txHost.tx.queryRunner` act on a savepoint.

@@ -13,7 +13,7 @@ import type pg from "pg";
 import * as forExpress from "../src/express.js";
 import * as forFastify from "../src/fastify.js";
 import * as forHono from "../src/hono.js";
-import { type Client, type Lease, newAttempt } from "../src/index.js";
+import { type Client, newAttempt } from "../src/index.js";
 import { useDatabase } from "./database.js";
 import { Node, endingAt } from "./scripted.js";
 import { FRAMEWORKS, ask } from "./services.js";
@@ -39,7 +39,12 @@ const CALLS: Record<string, [Call, string[], number]> = {
   "join: true": [(client) => client.once("s", "k", () => 1, { join: true }), JOINED, 0],
   "join: tx": [(client, tx) => client.once("s", "k", () => 1, { join: tx }), JOINED, 0],
   "join: false": [(client) => client.once("s", "k", () => 1, { join: false }), AT_ONCE, 0],
-  "no join": [(client) => client.once("s", "k", () => 1), AT_ONCE, 1],
+  "no join": [(client) => client.once("s", "k", () => 1), AT_ONCE, 0],
+  "a write": [
+    (client, tx) => client.once("s", "k", () => tx.query("DELETE FROM orders").then(String)),
+    JOINED,
+    2,
+  ],
   onceMany: [(client) => client.onceMany("s", [1], String, () => 1, { join: true }), JOINED, 0],
   "a savepoint receipt": [withReceipt, JOINED, 0],
   "a separate receipt": [(client) => withReceipt(client, pool as never), AT_ONCE, 0],
@@ -88,36 +93,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
   });
 }
 
-for (const [join, hasReceipt, warned] of [
-  [true, false, 1],
-  [true, true, 0],
-  [false, false, 0],
-  [undefined, false, 0],
-] as const) {
-  const name = `join: ${String(join)} ${hasReceipt ? "with" : "without"} a receipt`;
-  test(`in requests without a key, ${name} logs ${String(warned)} warnings`, async (t) => {
-    const [node, { log, warnings }] = [new Node(), logged()];
-    const client = node.client({ log });
-    const action = async (lease: Lease) => (hasReceipt ? lease.transaction(pool, () => 1) : 1);
-    const service = await FRAMEWORKS.express(
-      new Node().client(),
-      async () => {
-        await client.once("s", newAttempt(), action, { join });
-        return { status: 500, body: "" };
-      },
-      { receipt: pool, optional: true },
-    );
-    t.after(() => service.close());
-    await ask(service, { keys: [] });
-    await ask(service, { keys: [] });
-    assert.equal(endingAt(node), "complete,complete");
-    assert.equal(
-      warnings.filter((it) => /no transaction to join.*receipt/.test(it)).length,
-      warned,
-    );
-  });
-}
-
 test("outside a request, join changes nothing, and a wrong value is refused", async () => {
   const node = new Node();
   await node.client().once("s", "k", () => 1, { join: true });
@@ -142,7 +117,7 @@ const REDIRECTING: Record<string, Post> = {
     const app = express()
       .use(forExpress.idempotency(...layer))
       .use(handler);
-    const server = app.use(forExpress.reportErrors).use(redirect).listen(0, "127.0.0.1");
+    const server = app.use(redirect).listen(0, "127.0.0.1");
     await once(server, "listening");
     return (await ask(server.address() as AddressInfo).finally(() => server.close())).status;
   },
@@ -159,20 +134,39 @@ const REDIRECTING: Record<string, Post> = {
 };
 
 for (const [framework, post] of Object.entries(REDIRECTING)) {
-  test(`${framework}: a redirect after an error commits with a warning, unless rollbackOnError`, async () => {
-    for (const rollbackOnError of [false, true]) {
-      const [key, node, { log, warnings }] = [newAttempt(), new Node(), logged()];
-      const options = { receipt: pool, log, rollbackOnError };
+  const INSERT = "INSERT INTO orders VALUES ($1)";
+  for (const [name, sql, rollbackOnError, expected] of [
+    ["a write", INSERT, undefined, [500, 0, "release"]],
+    ["a read", "SELECT FROM orders WHERE key = $1", undefined, [302, 0, "complete"]],
+    ["a write with rollbackOnError: false", INSERT, false, [302, 1, "complete"]],
+  ] as const) {
+    test(`${framework}: an error handler's redirect after ${name} is a ${String(expected[0])}`, async () => {
+      const [key, node, { log }] = [newAttempt(), new Node(), logged()];
+      const options = { receipt: pool, log, ...(rollbackOnError === false && { rollbackOnError }) };
       const status = await post([node.client(), "shop", () => key, options], async (request) => {
-        await forExpress
-          .transactionOf(request, pool)
-          .query("INSERT INTO orders VALUES ($1)", [key]);
+        await forExpress.transactionOf(request, pool).query(sql, [key]);
         throw new Error("half an order");
       });
       const { rowCount } = await pool.query("SELECT FROM orders WHERE key = $1", [key]);
-      const expected = rollbackOnError ? [500, 0, "release"] : [302, 1, "complete"];
       assert.deepEqual([status, rowCount, endingAt(node)], expected);
-      assert.match(warnings.join(), rollbackOnError ? /rolled back/ : /Set rollbackOnError/);
-    }
-  });
+    });
+  }
 }
+
+test("express: a handler commits after its application has recovered from an earlier error", async (t) => {
+  const key = newAttempt();
+  const recover: express.ErrorRequestHandler = (_error, _request, _response, next) => {
+    next();
+  };
+  const server = express()
+    .use(forExpress.idempotency(new Node().client(), "shop", () => key, { receipt: pool }))
+    .use(() => assert.fail("an optional login fails"), recover)
+    .use(async (request, response) => {
+      await forExpress.transactionOf(request, pool).query("INSERT INTO orders VALUES ($1)", [key]);
+      response.end();
+    })
+    .listen(0, "127.0.0.1");
+  t.after(() => server.close());
+  await once(server, "listening");
+  assert.equal((await ask(server.address() as AddressInfo)).status, 200);
+});

@@ -10,7 +10,7 @@ import type { AddressInfo } from "node:net";
 import { after, test } from "node:test";
 
 import { ClsPluginTransactional, Propagation, TransactionHost } from "@nestjs-cls/transactional";
-import { Body, Controller, Module, Post } from "@nestjs/common";
+import { Body, Controller, ForbiddenException, Module, Post } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import { ClsModule } from "nestjs-cls";
 import { DataSource, type EntityManager, EntitySchema } from "typeorm";
@@ -141,11 +141,29 @@ test("RequiresNew inside a transaction commits by itself", async () => {
   );
 });
 
-test("a handler that writes through its usual repository is logged", async () => {
-  HANDLERS["bypasses"] = (_, name) => dataSource.getRepository(Order).save({ name });
-  await post("bypasses", "bypassed", [newAttempt()]);
+test("a handler may read through its usual repository, but not write", async () => {
+  HANDLERS["bypasses"] = (_, name) => dataSource.getRepository(Order).save({ name }).catch(String);
+  assert.equal(await post("bypasses", "bypassed", [newAttempt()]), "500,0");
+  assert.match(warnings.splice(0).join(), /repository.*second pool/);
+  assert.equal(await post("bypasses", "bypassed", []), "201,1");
+  HANDLERS["reads"] = (_, name) => rows(name);
+  assert.equal(await post("reads", "read", [newAttempt()]), "201,0");
   assert.match(warnings.splice(0).join(), /^POST "\/payments" succeeded without using/);
 });
+
+for (const how of ["only saves", "has a transaction", "commits", "catches a failed transaction"]) {
+  test(`a handler that ${how} and then responds with 403 commits as without a key`, async () => {
+    HANDLERS["denies"] = async (host, name) => {
+      await HANDLERS[how]?.(host, name);
+      throw new ForbiddenException();
+    };
+    const name = newAttempt();
+    assert.deepEqual(
+      [await post("denies", name, [name]), await post("denies", name, [])],
+      ["403,1", "403,2"],
+    );
+  });
+}
 
 test("the body of a receipt cannot commit", async () => {
   const name = newAttempt();

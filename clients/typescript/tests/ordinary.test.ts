@@ -213,8 +213,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
       [201, false, false, undefined],
       [201, true, true, undefined],
       [400, false, true, undefined],
-      [307, true, true, /its writes were rolled back/],
-      [307, false, true, undefined],
     ] as const) {
       const what = `a ${String(status)} ${writes ? "after" : "without"} a write`;
       test(`${what} ${expected ? "warns once" : "does not warn"}, with warnUnusedReceipt ${String(warnUnusedReceipt)}`, async (t) => {

@@ -22,6 +22,7 @@ async function request(
   status: number,
   work: (tx: Models, key: string) => Promise<unknown>,
   receipt = db,
+  sent = status,
 ) {
   const [key, warnings] = [newAttempt(), [] as string[]];
   const log = { warn: (text: string) => warnings.push(text) };
@@ -31,7 +32,7 @@ async function request(
   );
   const headers = { "idempotency-key": key };
   const response = await route(new Request("http://shop/", { method: "POST", headers }));
-  assert.equal(response.status, status);
+  assert.equal(response.status, sent);
   return { body: await response.json(), rows: await rows(key), warnings };
 }
 
@@ -85,8 +86,15 @@ test("without a key, an array rolls back with withTransaction", async () => {
   assert.equal(await rows(key), 0);
 });
 
-test("an array with another client's query commits by itself, with a warning", async () => {
-  const done = await request(500, (tx, key) => all(tx, create(tx, key), create(prisma, key)));
-  assert.equal(done.rows, 2);
+test("an array with another client's write is refused, even if the error is caught", async () => {
+  const work = (tx: Models, key: string) =>
+    all(tx, create(tx, key), create(prisma, key)).catch(String);
+  const done = await request(201, work, db, 500);
+  assert.equal(done.rows, 0);
   assert.match(done.warnings.join(), /\$transaction.*outside/);
+});
+
+test("an array with another client's read runs in the transaction", async () => {
+  const work = (tx: Models, key: string) => all(tx, create(tx, key), prisma.item.count());
+  assert.deepEqual([(await request(201, work)).rows, (await request(500, work)).rows], [1, 0]);
 });

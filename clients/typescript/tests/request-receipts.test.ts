@@ -68,7 +68,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     const never = () => false;
     const UNSTORED: Record<string, [Handler, IdempotencyOptions, RegExp]> = {
       "a server error": [() => ({ status: 503, body: "busy" }), {}, /^503 busy/],
-      "a redirect that asks for a retry": [() => ({ status: 307, body: "" }), {}, /^307/],
+      "a redirect that asks for a retry": [() => ({ status: 307, body: "" }), {}, /^500 .*303/],
       "a large success": [() => CREATED, { responseLimit: 1 }, /^500 .*responseLimit/],
       "a large stream": [
         () => ({ status: 200, body: ["aa", "bb", "cc"] }),

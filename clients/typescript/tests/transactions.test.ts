@@ -126,7 +126,7 @@ for (const [name, { db, insert, rows }] of Object.entries(LIBRARIES)) {
           ),
           write("b", () => write("c", ignore)),
         ]);
-        const higher = lease.transaction(tx, never, { isolation: "serializable" });
+        const higher = transaction(tx, "s", key, never, { isolation: "serializable" });
         await assert.rejects(
           higher,
           /is (read committed|REPEATABLE-READ): set the option isolation/,
@@ -203,7 +203,7 @@ test("the handle of pg is a client, with callbacks and submittables", async () =
   assert.match(String(await late()), ENDED);
 });
 
-test("Prisma's extensions and nested transactions work, and a lowered level is reported", async () => {
+test("Prisma's extensions and nested transactions work, and a higher level is refused", async () => {
   const key = newAttempt();
   const item = {
     add(this: Models["item"]) {
@@ -217,12 +217,8 @@ test("Prisma's extensions and nested transactions work, and a lowered level is r
   await assert.rejects(transaction(db, "s", key, body), /set the option isolation/);
   const made = await transaction(db, "s", key, body, { isolation: "serializable" });
   assert.deepEqual([made.key, await rows(key), db.poolInfo?.size], [key, 1, 5]);
-  const warnings: string[] = [];
-  const log = { info: ignore, warn: (message: string) => warnings.push(message) };
-  await using lease = await new Node().client({ log }).lease("s", newAttempt());
-  await assert.rejects(lease.transaction(db, body, { isolation: "read committed" }), /isolation/);
-  await lease.transaction(db, body);
-  assert.match(warnings.join(), /set the option isolation/);
+  await using lease = await new Node().client().lease("s", newAttempt());
+  await assert.rejects(lease.transaction(db, body), /set the option isolation/);
 });
 
 test("a savepoint that undoes a concurrent query of the handler fails the request", async (t) => {

@@ -2,6 +2,7 @@
 
 import type { QueryGuard } from "../receipts/adapter.js";
 import { Lifetime, guardMethods } from "../receipts/lifetime.js";
+import { textOf } from "../receipts/sql/effects.js";
 
 type Method = (...given: unknown[]) => unknown;
 
@@ -65,7 +66,7 @@ function throwingWhenSent(builder: object, lifetime: Lifetime): object {
       }
       return (...given: unknown[]) => {
         if (SENDS.test(String(name))) {
-          lifetime.check();
+          lifetime.checkOpen();
         }
         const next = (value as Method).apply(builder, given);
         return typeof next === "object" && next !== null ? throwingWhenSent(next, lifetime) : next;
@@ -79,7 +80,7 @@ function guardSession(session: Session, guard: QueryGuard): Session {
     prepareQuery: (...given) => {
       const prepared = session.prepareQuery(...given);
       const execute = prepared.execute.bind(prepared);
-      prepared.execute = (...values) => guard.run(() => execute(...values));
+      prepared.execute = (...values) => guard.run(() => execute(...values), textOf(given[0]));
       return prepared;
     },
   });

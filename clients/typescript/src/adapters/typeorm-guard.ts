@@ -1,6 +1,7 @@
 /** Routes the queries of TypeORM's `EntityManager` through a guard. They all pass its query runner. */
 
 import type { Lifetime } from "../receipts/lifetime.js";
+import { textOf } from "../receipts/sql/effects.js";
 
 interface QueryRunner {
   query(...given: unknown[]): Promise<unknown>;
@@ -19,30 +20,31 @@ export function guardTypeorm<Manager>(dataSource: object, tx: Manager, guard: Li
   // Methods such as `getRepository` send nothing, and must work after the response.
   guard.requestHandle = (manager) => manager;
   const runner = (tx as { queryRunner: QueryRunner }).queryRunner;
-  /** For each savepoint of TypeORM: what to call if it is rolled back. */
-  const savepoints: (() => void)[] = [];
+  /** How many savepoints TypeORM has open. */
+  let savepoints = 0;
   const guarded = Object.create(runner) as QueryRunner;
   Object.assign(guarded, {
-    query: (...given) => guard.run(() => runner.query(...given)),
-    stream: (...given) => guard.run(() => runner.stream(...given)),
+    query: (...given) => guard.run(() => runner.query(...given), textOf(given[0])),
+    stream: (...given) => guard.run(() => runner.stream(...given), textOf(given[0])),
     startTransaction: async (isolation) => {
-      const undo = guard.markJoins();
-      savepoints.push(undo);
+      savepoints += 1;
       await runner.startTransaction.call(guarded);
       // TypeORM calls rollbackTransaction after an error here, so the savepoint must exist.
       await (isolation && guard.requireIsolation(isolation));
     },
     commitTransaction: async () => {
-      if (savepoints.length === 0) {
+      if (savepoints === 0) {
         return guard.commitSession();
       }
       await runner.commitTransaction.call(guarded);
-      savepoints.pop();
+      savepoints -= 1;
     },
     rollbackTransaction: async () => {
-      const undo = savepoints.pop();
-      undo?.();
-      return undo ? runner.rollbackTransaction.call(guarded) : guard.rollBackSession();
+      if (savepoints === 0) {
+        return guard.rollBackSession();
+      }
+      savepoints -= 1;
+      await runner.rollbackTransaction.call(guarded);
     },
     // The connection belongs to the transaction.
     release: async () => undefined,

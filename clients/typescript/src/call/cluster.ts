@@ -109,8 +109,6 @@ export class Cluster {
   readonly pending = new Pending();
   /** The requests that have run without a lease. */
   fallbacks = 0;
-  hasWarnedOfJoin = false;
-  hasWarnedOfNothingToJoin = false;
   /** Set by `tenure/opentelemetry`. */
   telemetry: Telemetry | undefined;
   /** The action that the running code is part of. Only a lock or `returnEarly` starts to track it. */

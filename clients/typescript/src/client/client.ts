@@ -93,7 +93,15 @@ export class Client implements AsyncDisposable {
     }
     const name = run.name();
     let leads = true;
-    for (let queue = this.#queues.get(name); queue; queue = this.#queues.get(name)) {
+    for (;;) {
+      const uncommitted = run.uncommitted();
+      if (uncommitted !== undefined) {
+        return run.replay(uncommitted);
+      }
+      const queue = this.#queues.get(name);
+      if (queue === undefined) {
+        break;
+      }
       if (!(await queue.follow(run))) {
         // The other call's action may hang, and may have run elsewhere since. So ask the cluster.
         // With the same attempt, it would give this call the other one's lease.
@@ -118,7 +126,7 @@ export class Client implements AsyncDisposable {
         return run.replay(held.payload);
       }
       led.acquired();
-      const value = await perform(held, fn, run.signal);
+      const value = await perform(held, run.watch(fn), run.signal);
       const payload = await run.record(held, value, "later", returnEarly);
       // A joined result may still be rolled back, and a pending one refused.
       if (held.joins === undefined && !held.hasReturnedEarly) {
@@ -260,6 +268,10 @@ export class Client implements AsyncDisposable {
    * The lock is freed when `fn` returns or throws, except that in a manual scope an error leaves it
    * for an operator. After `lock.keep()` or an `Unsure`, it is left to expire. If the lock is lost
    * while `fn` runs, `lock.signal` is aborted, and this throws {@link LeaseLost} when `fn` returns.
+   *
+   * If `fn` writes through an enclosing transaction of this package, such as that of
+   * `withTransaction` or of a request, the lock is freed only when that transaction ends. Until
+   * then, a later call in that transaction can enter it again, and its loss prevents the commit.
    */
   async lock<T>(
     scope: string,

@@ -108,8 +108,9 @@ export interface IdempotencyOptions<R = unknown> {
   /**
    * A database adapter or a `pg.Pool` that turns on whole-request receipts. The handler of each
    * deduplicated request then runs in a transaction, which `transactionOf` returns, and its
-   * response is committed together with its writes in that transaction. A status of 400 or above
-   * rolls the writes back, and by default so do 307 and 308.
+   * response is committed together with its writes in that transaction. A stored 4xx, or a 401,
+   * commits only what `withTransaction` has committed. Any other error rolls everything back, and
+   * a 307 or 308 after a write is replaced with 500.
    */
   readonly receipt?: Db;
   /**
@@ -135,8 +136,8 @@ export interface IdempotencyOptions<R = unknown> {
   readonly queueTimeoutMs?: number;
   /**
    * With `receipt`: rolls back and responds with 500 if an error handler turns the handler's error
-   * into a status below 400. By default the writes commit with that response, and a warning is
-   * logged. Express needs `reportErrors` for this, and the option has no effect in `tenure/fetch`.
+   * into a status below 400. By default this applies if the request's transaction holds a write.
+   * With `false`, the writes commit with that response. The option has no effect in `tenure/fetch`.
    */
   readonly rollbackOnError?: boolean;
   /**

@@ -16,7 +16,7 @@ import type { Settings } from "./options.js";
 import type { Code, More } from "./problem.js";
 import { type Result, payloadOf } from "./result.js";
 import { type Field, type Reply, mark, whyNotKept } from "./stored.js";
-import type { RouteName, RouteWarnings, Warning } from "./warnings.js";
+import type { RouteName, RouteWarnings } from "./warnings.js";
 import type { RequestReceipt } from "./whole-request.js";
 
 /**
@@ -33,6 +33,8 @@ const UNSTORABLE = {
   "body-broken": "its response bypassed the middleware",
   "hook-failed": "a hook failed",
   threw: "its handler threw an error",
+  redirected:
+    "its handler wrote and then redirected without a response that can be stored. Return a 303 to commit the writes",
 };
 
 /** What a request has from the request guard. */
@@ -58,6 +60,7 @@ export class Running {
   readonly #settings: Settings<never>;
   readonly #admission: Admission;
   #hasEnded = false;
+  #hasAwaitedJoined = false;
   /** Whether {@link counted} ends the watch. */
   #awaitsReply = false;
   /** What the handler has reported through `failResponse`. */
@@ -66,7 +69,9 @@ export class Running {
   sawDisconnect = false;
   /** Whether the handler itself has redirected, which it usually does after its effect. */
   hasRedirected = false;
-  /** What the handler has thrown, if an error middleware has reported it. */
+  /** Whether the handler has thrown what its framework renders as a final 4xx or a 401. */
+  hasRejected = false;
+  /** What the handler has thrown, if the framework or an error middleware has reported it. */
   thrown: unknown;
   /** The request's route, once the framework has found it. */
   route: () => RouteName | undefined = () => undefined;
@@ -124,9 +129,19 @@ export class Running {
     return this.#settings.hideDisconnectMs;
   }
 
+  /** Whether the request's transaction holds a write. */
+  get hasWrites(): boolean {
+    return this.#admission.receipt?.transaction?.lifetime.hasWrites === true;
+  }
+
+  /** The error of a write that would have escaped the request's transaction. */
+  get #strayWrite(): Error | undefined {
+    return this.#admission.receipt?.transaction?.lifetime.refusal;
+  }
+
   /** Whether no response of the handler may be stored, or report success. */
   get hasFailed(): boolean {
-    return this.#failure !== undefined || this.lease.receiptError !== undefined;
+    return (this.#failure ?? this.lease.receiptError ?? this.#strayWrite) !== undefined;
   }
 
   /** The handler says that its response is no result, whatever it looks like. */
@@ -168,6 +183,12 @@ export class Running {
    * answer.
    */
   uncommitted(status: number, isLarge = false): Reply | undefined {
+    if (this.#strayWrite !== undefined && status < 500) {
+      this.#settings.log.warn(`${this.lease.scope}: ${this.#strayWrite.message}`);
+      const detail =
+        "the request was rolled back, because its handler wrote outside its transaction";
+      return this.#admission.refuse("internal", { detail });
+    }
     const { receiptError } = this.lease;
     if (receiptError !== undefined) {
       return status < 400 || isContested(receiptError)
@@ -232,12 +253,23 @@ export class Running {
     return this.#end(causeOf(error) === "unsure" ? "unsure" : "cut_off");
   }
 
-  /** The handler has thrown, and there is no response. */
-  fail(error: unknown): Promise<void> {
-    if (this.hasRedirected && this.#admission.receipt?.transaction?.isUsed === true) {
-      this.#warn("redirected");
+  /** The handler has thrown, and there is no response. Returns the answer to send in its place. */
+  async fail(error: unknown): Promise<Reply | undefined> {
+    const losesWrites = this.hasRedirected && this.hasWrites;
+    const failure = this.hasRejected ? await this.#commitUnstored() : undefined;
+    await this.#end(causeOf(error));
+    return losesWrites ? this.#rolledBack("redirected") : failure;
+  }
+
+  /** Commits what the handler has committed. Returns the answer to send if that fails. */
+  async #commitUnstored(): Promise<Reply | undefined> {
+    try {
+      await (this.hasFailed ? undefined : this.#admission.receipt?.commitUnstored());
+      return undefined;
+    } catch (failure) {
+      await this.#end("cut_off");
+      return this.#withoutReceipt(failure);
     }
-    return this.#end(causeOf(error));
   }
 
   /**
@@ -260,33 +292,34 @@ export class Running {
       return this.#rolledBack(why);
     }
     if (payload === undefined) {
-      // A router's redirect comes before any query.
-      if ([307, 308].includes(result.status) && receipt?.transaction?.isUsed === true) {
-        this.#warn("redirected");
+      if ([307, 308].includes(result.status) && this.hasWrites) {
+        await this.#end("failed");
+        return this.#rolledBack("redirected");
       }
+      const failure = result.status === 401 ? await this.#commitUnstored() : undefined;
       const cause = causeOf(error);
       await this.#end(cause === "failed" ? (retryCause(result) ?? cause) : cause);
-      return [];
+      return failure ?? [];
     }
-    if (receipt && isSuccess && error !== undefined) {
-      if (this.#settings.rollbackOnError === true) {
-        await this.#end(causeOf(error));
-        return this.#rolledBack("threw");
-      }
-      const what = `an error handler responded with ${String(result.status)}, so a failed handler's writes commit`;
-      this.#settings.log.warn(
-        `${this.lease.scope}: ${what}. Set rollbackOnError to roll them back`,
-      );
+    const { rollbackOnError = this.hasWrites } = this.#settings;
+    if (receipt && isSuccess && error !== undefined && rollbackOnError) {
+      await this.#end(causeOf(error));
+      return this.#rolledBack("threw");
     }
     let outcome;
     try {
-      outcome = await (isSuccess ? receipt?.commit(payload) : receipt?.commitAlone(payload));
+      outcome = await (isSuccess
+        ? receipt?.commit(payload)
+        : result.status < 500
+          ? receipt?.commitRejection(payload)
+          : receipt?.commitAlone(payload));
     } catch (failure) {
       await this.#end("cut_off");
       return this.#withoutReceipt(failure);
     }
     if (isSuccess && receipt?.transaction?.isUsed === false && this.#settings.warnUnusedReceipt) {
-      this.#warn("unused");
+      const { method, path, warnings } = this.#admission;
+      warnings.warnUnused(method, this.route() ?? { id: "", path });
     }
     if (typeof outcome !== "object") {
       return this.#complete(payload);
@@ -294,11 +327,6 @@ export class Running {
     this.watch?.acted("replayed");
     await this.#complete(outcome.found);
     return this.#admission.replay(outcome.found);
-  }
-
-  #warn(warning: Warning): void {
-    const { method, path, warnings } = this.#admission;
-    warnings.warn(warning, method, this.route() ?? { id: "", path });
   }
 
   async #complete(payload: Payload | null): Promise<readonly Field[]> {
@@ -337,8 +365,15 @@ export class Running {
   async #afterTransaction(end: () => Promise<unknown>): Promise<void> {
     const { fallback, receipt } = this.#admission;
     await receipt?.close();
-    const ended = Promise.all([end(), ...(receipt?.transaction?.endings.splice(0) ?? [])]);
+    const ended = Promise.all([end(), this.#joinedEndings()]);
     await (fallback?.attend(ended) ?? ended);
+  }
+
+  /** Only the first caller waits, so that an outage delays a response only once. */
+  #joinedEndings(): Promise<void> | undefined {
+    const ended = this.#hasAwaitedJoined ? undefined : this.#admission.receipt?.transaction?.ended;
+    this.#hasAwaitedJoined = true;
+    return ended;
   }
 
   async #end(cause: Cause): Promise<void> {

@@ -13,16 +13,9 @@ export interface RouteName {
   readonly path: string;
 }
 
-const WARNINGS = {
-  unused:
-    "succeeded without using the request's transaction, so its receipt protects none of its writes. " +
-    "Write through transactionOf or withTransaction. If the route writes nothing, set warnUnusedReceipt: false",
-  redirected:
-    "used the request's transaction and then redirected with a status that asks for the request again, " +
-    "so its writes were rolled back. Return a 303 to commit them",
-};
-
-export type Warning = keyof typeof WARNINGS;
+const UNUSED =
+  "succeeded without using the request's transaction, so its receipt protects none of its writes. " +
+  "Write through transactionOf or withTransaction. If the route writes nothing, set warnUnusedReceipt: false";
 
 export class RouteWarnings {
   readonly #byObject = new WeakMap<object, Set<string>>();
@@ -30,16 +23,16 @@ export class RouteWarnings {
 
   constructor(private readonly log: Pick<Log, "warn">) {}
 
-  warn(warning: Warning, method: string, { id, path }: RouteName): void {
+  warnUnused(method: string, { id, path }: RouteName): void {
     const isTemplate = typeof id === "string";
     const logged = isTemplate ? this.#byTemplate : (this.#byObject.get(id) ?? new Set());
-    const entry = `${warning} ${method} ${isTemplate ? id : ""}`;
+    const entry = `${method} ${isTemplate ? id : ""}`;
     if (!isTemplate) {
       this.#byObject.set(id, logged);
     }
     if (!logged.has(entry)) {
       logged.add(entry);
-      this.log.warn(`${method} ${JSON.stringify(path)} ${WARNINGS[warning]}`);
+      this.log.warn(`${method} ${JSON.stringify(path)} ${UNUSED}`);
     }
   }
 }

@@ -92,8 +92,7 @@ async function conclude(
     answer = await Promise.race([reading, isLost]);
   } catch (thrown) {
     const refusal = await running.counted(async () => {
-      await running.fail(thrown);
-      return running.uncommitted(500);
+      return (await running.fail(thrown)) ?? running.uncommitted(500);
     });
     if (refusal === undefined) {
       throw thrown;

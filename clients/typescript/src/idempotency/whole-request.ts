@@ -4,7 +4,7 @@ import type { Lease } from "../lease/hold.js";
 import type { Database } from "../receipts/database.js";
 import type { Lifetime } from "../receipts/lifetime.js";
 import { enterPool } from "../receipts/pool.js";
-import { Receipt, type ReceiptTerms } from "../receipts/protocol.js";
+import { type Conclusion, Receipt, type ReceiptTerms } from "../receipts/protocol.js";
 import { Joinable } from "../receipts/request.js";
 import type { Payload } from "../value/answers.js";
 import { ReceiptError } from "../value/errors.js";
@@ -21,7 +21,7 @@ export class RequestReceipt {
   transaction: Joinable | undefined;
   readonly #terms: ReceiptTerms;
   /** Ends the body of the open transaction. Without a payload, it rolls back. */
-  #finish: ((payload?: Payload) => void) | undefined;
+  #finish: ((conclusion?: Conclusion) => void) | undefined;
   #outcome: Promise<Outcome> = Promise.resolve("written");
   #leavePool: (() => void) | undefined;
 
@@ -32,8 +32,8 @@ export class RequestReceipt {
     { accepts }: Identity,
   ) {
     const { fingerprint, key, scope } = lease;
-    const { isolation, log } = settings;
-    this.#terms = { scope, key, step: REQUEST_STEP, fingerprint, accepts, isolation, log };
+    const { isolation } = settings;
+    this.#terms = { scope, key, step: REQUEST_STEP, fingerprint, accepts, isolation };
   }
 
   /** Claims the receipt and leaves the transaction open, or returns the receipt that exists. */
@@ -42,12 +42,13 @@ export class RequestReceipt {
     this.#leavePool = await enterPool(adapter.poolInfo ?? { pool: adapter }, this.settings, gone);
     return new Promise((opened, failed) => {
       const body = (tx: unknown, lifetime: Lifetime) =>
-        new Promise<Payload>((resolve, reject) => {
+        new Promise<Conclusion>((resolve, reject) => {
           const committed = this.#outcome.then(
             () => true,
             () => false,
           );
-          this.transaction = new Joinable(lifetime, tx, this.lease, committed);
+          lifetime.trackCommits();
+          this.transaction = new Joinable(lifetime, tx, committed, "request", this.lease);
           this.#finish = (payload) => {
             this.#finish = undefined;
             if (payload === undefined) {
@@ -67,6 +68,20 @@ export class RequestReceipt {
   async commit(payload: Payload): Promise<Outcome> {
     this.#finish?.(payload);
     return this.#outcome;
+  }
+
+  /** Commits a 4xx together with the handler's own commits. */
+  async commitRejection(payload: Payload): Promise<Outcome> {
+    const hasCommits = await this.transaction?.keepOnlyCommits();
+    return hasCommits === true ? this.commit(payload) : this.commitAlone(payload);
+  }
+
+  /** Commits the handler's own commits, and leaves no receipt. */
+  async commitUnstored(): Promise<void> {
+    if ((await this.transaction?.keepOnlyCommits()) === true) {
+      this.#finish?.("no receipt");
+      await this.#outcome;
+    }
   }
 
   /** Commits an error response without the handler's work. Another holder may get in between. */

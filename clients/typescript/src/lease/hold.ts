@@ -235,14 +235,14 @@ export class Lease implements AsyncDisposable {
     }
     const { codec = json, fingerprint, key, scope } = this.#grant;
     this.#steps ??= new Steps();
-    const owner = { codec, fingerprint, key, scope, lease: this, log: this.#cluster.log };
+    const owner = { codec, fingerprint, key, scope, lease: this };
     return transact(owner, this.#steps, db, body, options);
   }
 
   /**
    * The error of a {@link transaction} that prevents the record from being completed, even if you
-   * caught it, such as a fingerprint mismatch, another holder's open transaction, or a commit whose
-   * outcome is unknown. {@link complete} then ends the lease without deleting the record, and
+   * caught it. That is any failure of the receipt itself, such as a missing table, a fingerprint
+   * mismatch, or a commit whose outcome is unknown. {@link complete} then ends the lease without deleting the record, and
    * throws this error. A successful retry of the same step clears it.
    */
   get receiptError(): Error | undefined {
@@ -254,7 +254,7 @@ export class Lease implements AsyncDisposable {
     (this.#joins ??= []).push(join);
   }
 
-  /** @internal Undefined unless the lease has joined a request's transaction. */
+  /** @internal Undefined unless the lease has joined a transaction. */
   get joins(): readonly Join[] | undefined {
     return this.#joins;
   }
@@ -683,7 +683,7 @@ async function limitsAfter(inner: Promise<unknown>, limits: Limits): Promise<Lim
 async function whyUncommitted(joins: readonly Join[]): Promise<ReceiptError | undefined> {
   for (const { committed, transaction } of joins) {
     if (transaction.isOpen || !(await committed)) {
-      const why = "the request's transaction has not committed";
+      const why = "the enclosing transaction has not committed";
       return new ReceiptError(`${why}: use once, which completes the record after the commit`);
     }
   }

@@ -6,16 +6,18 @@ import { Context } from "../call/context.js";
 import { Semaphore } from "../call/fifo.js";
 import { reading } from "../call/operations.js";
 import { isOutage } from "../call/outage.js";
-import { anyOf, sleep, within } from "../call/timers.js";
+import { anyOf, inBackground, sleep, within } from "../call/timers.js";
 import { definiteLoss } from "../lease/heartbeat.js";
 import { Lease } from "../lease/hold.js";
-import { Run, perform } from "../once/run.js";
+import { Run } from "../once/run.js";
+import { Joinable } from "../receipts/request.js";
 import type { Replay, TookOver } from "../value/answers.js";
 import { json } from "../value/codec.js";
 import { type Key, keyText } from "../value/commands.js";
-import { PAUSE_MAX_MS } from "../value/defaults.js";
-import { AlreadyComplete, InvalidArgument } from "../value/errors.js";
+import { LEASE_MS, PAUSE_MAX_MS } from "../value/defaults.js";
+import { AlreadyComplete, InvalidArgument, LockWaitExceeded } from "../value/errors.js";
 import * as read from "../value/reading.js";
+import { FinishedLocks, Tenancy } from "./tenancy.js";
 
 const LIMIT_MAX = 256;
 /** Stands for a wait without an end. Deadlines are subtracted, so it is finite. */
@@ -30,6 +32,9 @@ export interface LockOptions {
    * How long to wait for the lock before the call throws `AlreadyInProgress`. With 0, the call does
    * not wait. By default there is no limit, and the wait also continues through an outage. With a
    * limit, an outage can add the client's `timeoutMs`, and throw `Unavailable` or `OutcomeUnknown`.
+   *
+   * Without a limit, in a transaction that has written or holds locks, the call throws
+   * `LockWaitExceeded` after `leaseMs`.
    */
   readonly timeoutMs?: number | undefined;
   /**
@@ -108,6 +113,7 @@ export class Locks {
   readonly #calls = new Set<Promise<unknown>>();
   /** The waiters of each lock. Only the first of them have connections. */
   readonly #queues = new Map<string, Semaphore>();
+  readonly #finished = new FinishedLocks();
 
   constructor(private readonly cluster: Cluster) {}
 
@@ -169,7 +175,10 @@ export class Locks {
     block: (lock: HeldLock) => T | Promise<T>,
     options: LockOptions,
   ): Promise<T> {
-    const lease = await this.#acquire(scope, key, options);
+    checkOptions(options);
+    const { around } = Joinable;
+    const tenancy = await this.#take(scope, key, options, around);
+    const { lease } = tenancy;
     const { dispose, signal } = anyOf(lease.lost, options.signal);
     const lock: HeldLock = {
       token: lease.token,
@@ -180,35 +189,97 @@ export class Locks {
       check: lease.check.bind(lease),
       keep: lease.keep.bind(lease),
     };
-    // Freeing the lock aborts `lease.lost`, which is no loss.
-    const action = async () => block(lock);
-    const value = await perform(lease, () => action().finally(dispose), options.signal).finally(
-      dispose,
-    );
-    await lease.endAfter("left");
-    if (lease.loss !== undefined) {
+    let value: T;
+    try {
+      // Freeing the lock aborts `lease.lost`, which is no loss.
+      value = await tenancy
+        .perform(around, async () => block(lock), options.signal)
+        .finally(dispose);
+    } finally {
+      await tenancy.leave();
+    }
+    if (tenancy.isJoined) {
+      lease.check();
+    } else if (lease.loss !== undefined) {
       throw lease.loss;
     }
     return value;
   }
 
-  async #acquire(scope: string, key: Key, options: LockOptions): Promise<Lease> {
+  /** Acquires a lock, or takes the one that a finished block of the same transaction still holds. */
+  async #take(
+    scope: string,
+    key: Key,
+    options: LockOptions,
+    around: readonly Joinable[],
+  ): Promise<Tenancy> {
+    const name = `${scope}:${keyText(key)}`;
+    const { leaseMs = LEASE_MS, timeoutMs = Infinity } = options;
+    const end = performance.now() + Math.min(timeoutMs, FOREVER_MS);
+    const acquire = async (signal?: AbortSignal) =>
+      new Tenancy(await this.#acquire(scope, key, options, end, signal), name, this.#finished);
+    if (around.length === 0) {
+      return acquire();
+    }
+    let interruption = new AbortController();
+    const waiter = {
+      around,
+      wake: () => {
+        interruption.abort();
+      },
+    };
+    const deadlock: { error?: LockWaitExceeded } = {};
+    const suspect = () => {
+      if (around.some(({ isOpen, lifetime }) => isOpen && lifetime.hasLocks)) {
+        deadlock.error = new LockWaitExceeded(scope, leaseMs);
+        waiter.wake();
+      } else {
+        timer = inBackground(suspect, leaseMs);
+      }
+    };
+    let timer = options.timeoutMs === undefined ? inBackground(suspect, leaseMs) : undefined;
+    this.#finished.use(name, ({ waiters }) => waiters.add(waiter));
+    try {
+      for (;;) {
+        const own = this.#finished.use(name, (finished) => finished.find(around));
+        if (own !== undefined) {
+          return own.reenter();
+        }
+        if (deadlock.error !== undefined) {
+          throw deadlock.error;
+        }
+        try {
+          return await acquire(interruption.signal);
+        } catch (error) {
+          if (!interruption.signal.aborted) {
+            throw error;
+          }
+          interruption = new AbortController();
+        }
+      }
+    } finally {
+      timer?.cancel();
+      this.#finished.use(name, (finished) => {
+        finished.waiters.delete(waiter);
+        finished.wakeOne();
+      });
+    }
+  }
+
+  async #acquire(
+    scope: string,
+    key: Key,
+    options: LockOptions,
+    end: number,
+    interruption: AbortSignal | undefined,
+  ): Promise<Lease> {
     const { holder = this.cluster.holder, leaseMs, limit = 1, maxHoldMs } = options;
     const { timeoutMs = Infinity } = options;
-    if (!Number.isInteger(limit) || limit < 1 || limit > LIMIT_MAX) {
-      throw new InvalidArgument(`must be an integer from 1 to ${String(LIMIT_MAX)}`, "limit");
-    }
-    if (typeof timeoutMs !== "number" || !(timeoutMs >= 0)) {
-      throw new InvalidArgument("must be a number of milliseconds, not negative", "timeoutMs");
-    }
-    if ("waitMs" in options) {
-      throw new InvalidArgument("a lock waits by default: limit that with timeoutMs", "waitMs");
-    }
     const name = `${scope}:${keyText(key)}`;
-    const end = performance.now() + Math.min(timeoutMs, FOREVER_MS);
     const isNested = this.cluster.actions?.current?.isRunning === true;
     const { dispose, signal } = anyOf(
       options.signal,
+      interruption,
       (isNested ? this.#closed : this.#closing).signal,
     );
     const hold = () => {
@@ -260,6 +331,19 @@ export class Locks {
         await sleep(PAUSE_MAX_MS * Math.random(), signal);
       }
     }
+  }
+}
+
+function checkOptions(options: LockOptions): void {
+  const { limit = 1, timeoutMs = Infinity } = options;
+  if (!Number.isInteger(limit) || limit < 1 || limit > LIMIT_MAX) {
+    throw new InvalidArgument(`must be an integer from 1 to ${String(LIMIT_MAX)}`, "limit");
+  }
+  if (typeof timeoutMs !== "number" || !(timeoutMs >= 0)) {
+    throw new InvalidArgument("must be a number of milliseconds, not negative", "timeoutMs");
+  }
+  if ("waitMs" in options) {
+    throw new InvalidArgument("a lock waits by default: limit that with timeoutMs", "waitMs");
   }
 }
 

@@ -83,7 +83,7 @@ export interface ManyOutcome<T> {
    * have the rest redelivered: in Kafka, seek back to the first of them. An item with a permanent
    * error, such as `FingerprintMismatch`, is never done, so dead-letter it and move on. An item whose
    * result is too large or cannot be encoded counts even if its record is not complete yet. Items
-   * that joined a request's transaction count before it commits.
+   * that joined a transaction count before it commits.
    */
   readonly committable: number;
 }
@@ -146,7 +146,7 @@ export class Many<Item, T> {
           return returned;
         };
         try {
-          const value = await perform(lease, timed, signal);
+          const value = await perform(lease, entry.run.watch(timed), signal);
           tookMs = performance.now() - began;
           const recording = this.#record(entry, lease, value);
           this.#recordings.push(recording);
@@ -199,10 +199,10 @@ export class Many<Item, T> {
   ): Promise<void> {
     let values: unknown;
     try {
-      values = await action(
-        held.map(({ entry }) => entry.item),
-        held.map(({ lease }) => lease),
-      );
+      const [first, ...others] = held.map(({ entry }) => entry.run);
+      const leases = held.map(({ lease }) => lease);
+      const watched = first?.watch((items: Item[]) => action(items, leases), others);
+      values = await watched?.(held.map(({ entry }) => entry.item));
       if (isGenerator(values)) {
         throw new TypeError("a generator function does not run when it is called");
       }
@@ -260,7 +260,7 @@ export class Many<Item, T> {
   }
 
   #hold(entry: Entry<Item, T>): Promise<Lease | undefined> {
-    return (entry.lease ??= entry.run.hold().then(
+    return (entry.lease ??= holdOrReplay(entry.run).then(
       (held) => {
         if (held instanceof Lease) {
           return held;
@@ -293,6 +293,7 @@ export class Many<Item, T> {
     const why = new TypeError("the action must return one result for each item, or nothing");
     const error = new ResultNotSerializable(values, lease.token, why);
     entry.outcome = { outcome: "ran", value: undefined as T, error };
+    entry.run.join(lease);
     await lease.complete(markOf(why)).catch(() => undefined);
     await lease.end();
   }
@@ -303,6 +304,11 @@ export class Many<Item, T> {
     const open = outcomes.findIndex((outcome) => !isDone(outcome));
     return { outcomes, committable: open < 0 ? outcomes.length : open };
   }
+}
+
+async function holdOrReplay<T>(run: Run<T>): Promise<Lease | { payload: Payload | null }> {
+  const payload = run.uncommitted();
+  return payload === undefined ? await run.hold() : { payload };
 }
 
 /**

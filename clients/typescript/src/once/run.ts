@@ -7,12 +7,14 @@ import { attend, within } from "../call/timers.js";
 import { Withdrawal } from "../call/withdrawal.js";
 import { type Ending, checkOnError } from "../lease/ending.js";
 import { Lease, isUnfit } from "../lease/hold.js";
-import { type Join, Joinable } from "../receipts/request.js";
+import { Block } from "../receipts/block.js";
+import { Joinable } from "../receipts/request.js";
 import type { Payload, Replay } from "../value/answers.js";
 import { type Codec, decode, markOf } from "../value/codec.js";
 import { type Key, keyText, newAttempt } from "../value/commands.js";
 import { LEASE_MS, WAIT_MS } from "../value/defaults.js";
 import {
+  FingerprintMismatch,
   InvalidArgument,
   NotRecorded,
   PayloadTooLarge,
@@ -20,6 +22,7 @@ import {
   ResultTooLarge,
 } from "../value/errors.js";
 import { hold } from "./acquire.js";
+import { type JoinedResult, findJoined, recordAfterCommit } from "./joined.js";
 import { type WaitLimits, waitLeftMs } from "./queue.js";
 
 /** The options of a call that may acquire a record. */
@@ -77,13 +80,12 @@ export interface OnceOptions<T> extends LeaseOptions {
    */
   readonly maxHoldMs?: number | undefined;
   /**
-   * Applies to a call inside a handler that has a whole-request receipt. With `true`, the result is
-   * stored only after the request's transaction commits: use it if the action writes through that
-   * transaction. With `false`, the result is stored immediately: use it for an external effect,
-   * such as an email. If a callback has lost the request's async context, pass the value of
-   * `transactionOf` instead of `true`. By default the result is stored immediately, and the client
-   * warns once. An action whose receipt is in the request's transaction joins regardless.
-   * Without such a transaction, as in a request without a key, `true` only warns once.
+   * Applies to a call inside `withTransaction`, a receipt's body, or a handler that has a
+   * whole-request receipt. By default, an action that writes through that transaction joins it: its
+   * result is stored after the commit, and after a rollback the action runs again with
+   * `mayHaveRun`. Any other action's result is stored immediately. `true` always joins. `false`
+   * stores the result immediately, unless the action's receipt is in the request's transaction. If
+   * a callback has lost its async context, pass the transaction instead of `true`.
    */
   readonly join?: boolean | object | undefined;
   /**
@@ -149,8 +151,9 @@ export class Run<T> implements WaitLimits {
   readonly #options: OnceOptions<T>;
   readonly #role: Role;
   #withdrawal: Withdrawal | undefined;
-  /** The request's transaction around the call. */
-  readonly #outer: Joinable | undefined;
+  /** The transactions around the call. */
+  readonly #around: readonly Joinable[];
+  #block: Block | undefined;
 
   constructor(
     cluster: Cluster,
@@ -166,10 +169,11 @@ export class Run<T> implements WaitLimits {
     }
     checkOnError(options.onError);
     const { join = false } = options;
-    this.#outer = typeof join === "boolean" ? Joinable.current : Joinable.of(join);
-    if (typeof join !== "boolean" && this.#outer === undefined) {
-      throw new InvalidArgument("must be a boolean, or the value of transactionOf", "join");
+    const given = typeof join === "boolean" ? undefined : Joinable.of(join);
+    if (typeof join !== "boolean" && given === undefined) {
+      throw new InvalidArgument("must be a boolean, or a transaction of this package", "join");
     }
+    this.#around = given === undefined ? Joinable.around : [given];
     if (join === true && !Context.isSupported) {
       throw new InvalidArgument(
         "this runtime has no AsyncLocalStorage: pass the transaction",
@@ -199,6 +203,49 @@ export class Run<T> implements WaitLimits {
     return this.#role.lock ? undefined : Reachability.refusal(this.#cluster, this.#options);
   }
 
+  #joined(): JoinedResult | undefined {
+    return this.#around.length === 0
+      ? undefined
+      : findJoined(this.#cluster, this.#scope, this.#key, this.#around);
+  }
+
+  /** The result of an earlier call in the same transaction, which is stored after the commit. */
+  uncommitted(): Payload | null | undefined {
+    const joined = this.#joined();
+    const isVisible = ({ isUndone, transaction }: JoinedResult["joins"][number]) =>
+      !isUndone && (transaction.hasCommitted || this.#around.includes(transaction));
+    if (joined?.joins.every(isVisible) !== true) {
+      return undefined;
+    }
+    const [stored, own] = [joined.fingerprint, this.#options.fingerprint];
+    if (stored !== undefined && own !== undefined && stored.toLowerCase() !== own.toLowerCase()) {
+      throw new FingerprintMismatch(stored, own);
+    }
+    return joined.payload;
+  }
+
+  /** Wraps an action, so that the transactions that it writes to are known. `others` share it. */
+  watch<A, R>(
+    action: (argument: A) => R | Promise<R>,
+    others: readonly Run<T>[] = [],
+  ): (argument: A) => R | Promise<R> {
+    if (this.#around.length === 0 || this.#options.join === false) {
+      return action;
+    }
+    const block = new Block(this.#around);
+    for (const run of [this, ...others]) {
+      run.#block = block;
+    }
+    return (argument) => block.run(() => action(argument));
+  }
+
+  /** Ties the lease to the transactions that its action has joined. */
+  join(lease: Lease): void {
+    for (const join of this.#block?.join(this.#options.join ? this.#around : []) ?? []) {
+      lease.join(join);
+    }
+  }
+
   /** Acquires the record. After an abort, a lease that is granted all the same is ended. */
   hold(): Promise<Lease | Replay> {
     const { signal } = this;
@@ -207,7 +254,10 @@ export class Run<T> implements WaitLimits {
       return Promise.reject(refusal);
     }
     const starting = this.#cluster.heartbeatThread?.startFor(this.#leaseMs);
-    const earlier = this.#cluster.pending.of({ scope: this.#scope, key: this.#key });
+    const joined = this.#joined();
+    const earlier = joined?.joins.some(({ isUndone }) => isUndone)
+      ? joined.ending
+      : this.#cluster.pending.of({ scope: this.#scope, key: this.#key });
     const ready = earlier?.then(() => starting) ?? starting;
     const holding =
       ready === undefined
@@ -318,9 +368,9 @@ export class Run<T> implements WaitLimits {
     returnEarly = false,
   ): Promise<Payload | null> {
     const encoded = this.#encode(lease, value);
-    this.#joinOrWarn(lease);
+    this.join(lease);
     if (lease.joins !== undefined) {
-      return this.#recordAfter(lease.joins, lease, encoded);
+      return this.#recordAfter(lease, encoded);
     }
     // After the return, the caller may change the value that `shrink` would need.
     if (!returnEarly || encoded.failure !== undefined || this.#options.shrink !== undefined) {
@@ -331,42 +381,11 @@ export class Run<T> implements WaitLimits {
     return lease.completeEarly(encoded.payload, record).then(() => encoded.payload);
   }
 
-  #joinOrWarn(lease: Lease): void {
-    const { join } = this.#options;
-    if (this.#outer === undefined) {
-      if (join && !lease.hasReceipt && !this.#cluster.hasWarnedOfNothingToJoin) {
-        this.#cluster.hasWarnedOfNothingToJoin = true;
-        this.#cluster.log.warn(
-          `${this.#scope}: once has join: true but no transaction to join, as in a request without ` +
-            "an idempotency key, so its result is stored immediately. If its writes roll back, it " +
-            "does not run again: make them under a receipt, in lease.transaction",
-        );
-      }
-    } else if (join) {
-      lease.join(this.#outer.join());
-    } else if (join === undefined && !lease.hasReceipt && !this.#cluster.hasWarnedOfJoin) {
-      this.#cluster.hasWarnedOfJoin = true;
-      this.#cluster.log.warn(
-        `${this.#scope}: once has completed inside a request's transaction, which may still roll back. ` +
-          "Pass join: true if the action writes through that transaction, and otherwise join: false",
-      );
-    }
-  }
-
   /** Returns at once, because the commit waits for the caller. */
-  async #recordAfter(
-    joins: readonly Join[],
-    lease: Lease,
-    encoded: Encoded<T>,
-  ): Promise<Payload | null> {
-    const ending = Promise.all(joins.map(({ committed }) => committed))
-      .then<unknown>((committed) =>
-        committed.every(Boolean) ? this.#record(lease, encoded, "now") : lease.endAfter("cut_off"),
-      )
-      .catch((error: unknown) => {
-        this.#cluster.log.warn(`${this.#scope}: ${String(error)}`);
-      });
-    joins.forEach(({ transaction }) => transaction.endings.push(ending));
+  async #recordAfter(lease: Lease, encoded: Encoded<T>): Promise<Payload | null> {
+    const record = () => this.#record(lease, encoded, "now");
+    const isImplicit = this.#options.join === undefined && !lease.hasReceipt;
+    recordAfterCommit(this.#cluster, lease, encoded.payload, record, isImplicit);
     if (encoded.failure !== undefined) {
       throw encoded.failure;
     }

@@ -49,6 +49,12 @@ export interface ReceiptAdapter<Tx = unknown> {
    */
   guardQueries?(tx: Tx, guard: QueryGuard): Tx | undefined;
   /**
+   * Calls `listener` with the text of each statement of `tx`, before it is sent. If the listener
+   * throws, the statement must fail. Implement this if `tx` has query builders and the adapter has
+   * no `guardQueries`. Otherwise each use of a builder counts as a write.
+   */
+  watchStatements?(tx: Tx, listener: (sql: string) => void): unknown;
+  /**
    * Describes the connection pool. The middleware's default `transactionLimit` is the pool's size
    * minus one, and at least 1.
    */
@@ -62,19 +68,16 @@ export interface ReceiptAdapter<Tx = unknown> {
 export interface QueryGuard {
   /**
    * Calls `send` to run one query, or rejects if the transaction's callback has ended. The commit
-   * or rollback waits for the query.
+   * or rollback waits for the query. Without its text `sql`, the query counts as a write.
    */
-  run<T>(send: () => PromiseLike<T>): Promise<T>;
-  /** Throws if the transaction's callback has ended. */
-  check(): void;
-  /**
-   * Checks that the transaction has at least this isolation level. If it is lower, rejects when the
-   * option `isolation` was set or the transaction has no lease, and otherwise logs a warning.
-   */
+  run<T>(send: () => PromiseLike<T>, sql?: string): Promise<T>;
+  /** As `run`, for a query that you send yourself: throws if the transaction's callback has ended. */
+  check(sql?: string): void;
+  /** Rejects unless the transaction has at least this isolation level. */
   requireIsolation(level: string): Promise<void>;
   /**
    * Calls `run`, which must run a nested transaction (a savepoint) of the database library. If it
-   * rejects, the `once` calls in it that joined the request's transaction (see their option `join`)
+   * rejects, the `once` calls in it that joined the transaction (see their option `join`)
    * do not store their results.
    */
   nested<T>(run: () => T | PromiseLike<T>): Promise<T>;

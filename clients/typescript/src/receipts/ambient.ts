@@ -11,20 +11,11 @@ import { Joinable } from "./request.js";
 export interface WithTransactionOptions {
   /**
    * The isolation level of the transaction. The default is the connection's level. A nested call
-   * runs at the level of the outer transaction, and throws `ReceiptError` if that is lower. In a
-   * request's transaction whose middleware sets no `isolation`, it logs a warning instead.
+   * runs at the level of the outer transaction, and throws `ReceiptError` if that is lower. For a
+   * request's transaction, set the middleware's option `isolation`.
    */
   readonly isolation?: Isolation | undefined;
 }
-
-/** An open transaction, with the handle that guards its queries. */
-export interface Open {
-  readonly lifetime: Lifetime;
-  readonly handle: unknown;
-}
-
-/** The ordinary transactions around the running code, the innermost first. */
-const ordinary = new Context<readonly Open[]>();
 
 /**
  * Runs `body` in the request's transaction if `db` is the same object as the middleware's option
@@ -32,8 +23,10 @@ const ordinary = new Context<readonly Open[]>();
  * commits before this resolves. Either way, an error rolls back what `body` wrote, and a nested
  * call with the same `db` becomes a savepoint.
  *
- * After the request's transaction has committed a success, a later call gets an ordinary
- * transaction. After a rollback the call fails, because the request may run again.
+ * While such a handler runs, a write through another adapter on the same pool is refused.
+ *
+ * After the request's transaction has committed, a later call gets an ordinary transaction. After a
+ * rollback the call fails, because the request may run again.
  */
 export function withTransaction<T, Tx>(
   db: ReceiptAdapter<Tx>,
@@ -50,7 +43,19 @@ export function withTransaction<T>(
   body: (tx: never) => T | Promise<T>,
   options: WithTransactionOptions = {},
 ): Promise<T> {
-  return joinOrBegin(db, ({ given }) => given === db, body, options);
+  return joinOrBegin(db, ({ given }) => given === db, body, options, refuseOnSamePool);
+}
+
+function refuseOnSamePool({ database, watchers }: Lifetime): void {
+  const request = Joinable.ofHandler;
+  const pool = database.adapter.poolInfo?.pool;
+  if (pool !== undefined && request?.lifetime.database.adapter.poolInfo?.pool === pool) {
+    watchers.add((effect) => {
+      if (effect === "write") {
+        request.refuseStrayWrite("a second adapter on the pool of the option receipt");
+      }
+    });
+  }
 }
 
 /** Joins the transaction around the running code whose database `fits`, or begins one on `db`. */
@@ -59,35 +64,38 @@ export async function joinOrBegin<T>(
   fits: (database: Database) => boolean,
   body: (tx: never) => T | Promise<T>,
   { isolation }: WithTransactionOptions,
+  onBegin?: (lifetime: Lifetime) => void,
 ): Promise<T> {
   if (!Context.isSupported) {
     throw new InvalidArgument("it needs a runtime with AsyncLocalStorage", "withTransaction");
   }
   const database = new Database(db);
   checkIsolation(isolation, database.adapter);
-  const around = (ordinary.current ?? []).filter(({ lifetime }) => !lifetime.hasEnded);
+  const ordinary = Joinable.around.find(
+    ({ kind, lifetime }) => kind === "ordinary" && !lifetime.hasEnded && fits(lifetime.database),
+  );
   const request = requestsTransaction(fits);
   // Work that follows the response is ordinary work, unless the request was rolled back and may rerun.
   const isOver = request?.lifetime.hasEnded === true && (await request.committed);
-  const outer =
-    around.find(({ lifetime }) => fits(lifetime.database)) ?? (isOver ? undefined : request);
+  const outer = ordinary ?? (isOver ? undefined : request);
   if (outer !== undefined) {
     await (isolation && outer.lifetime.requireIsolation(isolation));
-    return inSession(outer, body);
+    return inSession(outer.lifetime, outer.handle, body);
   }
-  return database.transaction((_, tx) => {
-    const lifetime = new Lifetime(database, tx, isolation, undefined);
-    return lifetime.cover((handle) => {
-      const open = { lifetime, handle };
-      return ordinary.run([open, ...around], () => inSession(open, body));
-    });
-  }, isolation);
+  return Joinable.during("ordinary", (enter) =>
+    database.transaction((_, tx) => {
+      const lifetime = new Lifetime(database, tx, isolation);
+      onBegin?.(lifetime);
+      return lifetime.cover((handle) =>
+        enter(lifetime, handle, () => inSession(lifetime, handle, body)),
+      );
+    }, isolation),
+  );
 }
 
-/** Whether the running code is inside a request's transaction, or one of `withTransaction`. */
+/** Whether the running code is inside a transaction that the client can see. */
 export function isInTransaction(): boolean {
-  const isOpen = ({ lifetime }: Open) => !lifetime.hasEnded;
-  return [Joinable.current ?? [], ordinary.current ?? []].flat().some(isOpen);
+  return Joinable.around.some(({ lifetime }) => !lifetime.hasEnded);
 }
 
 /** The transaction of the request that the running code is part of, unless it has committed. */
@@ -96,11 +104,11 @@ export function requestsTransaction(fits: (database: Database) => boolean): Join
   return request?.hasCommitted === false && fits(request.lifetime.database) ? request : undefined;
 }
 
-async function inSession<T>({ handle, lifetime }: Open, body: (tx: never) => T | Promise<T>) {
+async function inSession<T>(lifetime: Lifetime, tx: unknown, body: (tx: never) => T | Promise<T>) {
   let value: T | undefined;
   await lifetime.savepoint(async () => {
-    lifetime.beginSession();
-    value = await body(handle as never);
-  });
+    lifetime.handOut();
+    value = await body(tx as never);
+  }, true);
   return value as T;
 }

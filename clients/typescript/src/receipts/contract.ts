@@ -103,7 +103,7 @@ VALUES (${this.scope}, ${this.key}, ${`effect-${randomUuid()}`}, '', now())`;
 
   /** Writes a further receipt as a savepoint of an open transaction. */
   join(tx: unknown, outer: Lifetime, body: () => Promise<Payload>) {
-    const savepoints = new Joinable(outer, tx, this, Promise.resolve(false)).savepoints();
+    const savepoints = new Joinable(outer, tx, Promise.resolve(false), "request").savepoints();
     const { key, scope } = this;
     return new Receipt(savepoints, { scope, key, step: "joined", outer }).write(body);
   }

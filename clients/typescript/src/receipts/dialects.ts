@@ -40,10 +40,11 @@ export interface Row extends Columns {
 }
 
 /**
- * A claim has inserted the row, and `store` tells whether it could finish that row; or it has found
- * one; or the row was swept in between.
+ * A claim has inserted the row, and `store` tells whether it could finish that row, while `discard`
+ * deletes it; or it has found one; or the row was swept in between.
  */
-export type Claimed = { store(columns: Columns): Promise<boolean> } | Row | undefined;
+export type Claimed =
+  { store(columns: Columns): Promise<boolean>; discard(): Promise<boolean> } | Row | undefined;
 
 /** "conflict" is a serialization failure or a deadlock. */
 export type Failure = "conflict" | "locked" | "constraint" | "no table";

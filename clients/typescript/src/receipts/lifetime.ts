@@ -1,81 +1,23 @@
 /** Confines a body's queries to its transaction. A later query would commit without a receipt. */
 
 import { Context } from "../call/context.js";
-import type { Log } from "../call/log.js";
-import { soon } from "../call/timers.js";
 import { ReceiptError } from "../value/errors.js";
 import type { Isolation, QueryGuard } from "./adapter.js";
+import { Commits } from "./commits.js";
 import type { Database } from "./database.js";
+import { Span } from "./span.js";
+import { type Effect, effectOf, mayWrite, textOf } from "./sql/effects.js";
 
 const LEVELS = ["readuncommitted", "readcommitted", "repeatableread", "serializable"];
 const NOT_AWAITED = "a query that the body did not await has failed";
+const SAVEPOINT =
+  /^\s*(savepoint|release|rollback)(?:\s+(?:work|transaction|to|savepoint))*\s+["`]?([^\s;"`]+)/i;
+const OWN_STATEMENT = /\btenure_(receipts|kept|\d+)\b/;
 
-/** The body of a transaction, or of a savepoint in it. */
-class Span {
-  phase: "running" | "returned" | "ended" = "running";
-  /** Why the span must not commit. */
-  failure: ReceiptError | undefined;
-  readonly pending = new Set<Promise<unknown>>();
-  /** Those of `pending` that are no queries themselves, and may wait for a savepoint. */
-  readonly helpers = new WeakSet<Promise<unknown>>();
-  queries = 0;
-  /** The savepoints that are open or waiting. They run in turn. */
-  savepoints = 0;
-  lastSavepoint: Promise<unknown> = Promise.resolve();
-  isRolledBack = false;
-  /** Only in the body of `withTransaction`: undoes the joins since its last commit. */
-  session: (() => void) | undefined;
+const rank = (level: string) => LEVELS.indexOf(level.toLowerCase().replace(/[^a-z]/g, ""));
 
-  constructor(
-    readonly lifetime: object,
-    readonly parent?: Span,
-  ) {}
-
-  get hasEnded(): boolean {
-    return this.phase === "ended" || this.parent?.hasEnded === true;
-  }
-
-  /** The name of its savepoint. */
-  get name(): string {
-    return `tenure_${String(this.depth)}`;
-  }
-
-  get depth(): number {
-    return this.parent === undefined ? 0 : this.parent.depth + 1;
-  }
-
-  get isUndone(): boolean {
-    return this.isRolledBack || this.parent?.isUndone === true;
-  }
-
-  fail(why: string, cause?: unknown): void {
-    this.failure ??= new ReceiptError(`rolled back, because ${why}`, { cause });
-  }
-
-  async cover<T>(body: () => Promise<T>): Promise<T> {
-    let value: T;
-    try {
-      value = await body();
-      this.phase = this.hasEnded ? "ended" : "returned";
-      // Libraries send a query a few promises after the call.
-      await new Promise<void>(soon);
-    } finally {
-      this.phase = "ended";
-      if (this.pending.size > 0) {
-        await Promise.allSettled(this.pending);
-        // Their callers may continue with another query, which is now refused.
-        await new Promise<void>(soon);
-      }
-    }
-    if (this.savepoints > 0) {
-      this.fail("the body did not await a receipt in its transaction");
-    }
-    if (this.failure !== undefined) {
-      throw this.failure;
-    }
-    return value;
-  }
-}
+/** Sees each statement before it is sent, and may refuse it by throwing. */
+export type Watcher = (effect: Effect, span: Span) => void;
 
 /** The savepoints around the running code, in any transaction, the innermost first. */
 const spans = new Context<readonly Span[]>();
@@ -83,14 +25,27 @@ const spans = new Context<readonly Span[]>();
 const sending = new Context<object>();
 
 export class Lifetime<Tx = unknown> implements QueryGuard {
-  /** The calls that have joined the transaction, in order. */
-  readonly joined: { isUndone: boolean }[] = [];
+  readonly watchers = new Set<Watcher>();
+  /** Run in order after the body. An error rolls the transaction back. */
+  readonly beforeCommit: (() => unknown)[] = [];
+  /** Whether others may have to wait for the transaction, in the database or for a lock. */
+  hasLocks = false;
+  /** Why a write that would have escaped the transaction was refused. */
+  refusal: ReceiptError | undefined;
   /**
    * Makes the handle of `transactionOf`, whose late calls throw where the adapter's guard would reject.
    * A guard that knows which of its library's methods send nothing replaces this function.
    */
   requestHandle = (tx: unknown): unknown => guardMethods(tx, this);
   readonly #root = new Span(this);
+  /** Only for the transaction of a request. */
+  #commits: Commits | undefined;
+  /** The savepoints that the program or its library has set in SQL, in order. */
+  readonly #named: { name: string; undo: () => void }[] = [];
+  #hasRead = false;
+  /** Whether the body has the program's own connection, whose statements no guard sees. */
+  #isBlind = false;
+  #level: string | undefined;
   #lastQuery: Promise<unknown> = Promise.resolve();
   /** Set once the transaction is over in the database. */
   #closed: ErrorOptions | undefined;
@@ -99,9 +54,10 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     readonly database: Database<Tx>,
     /** The library's own object, without a guard. */
     readonly tx: Tx,
-    readonly isolation: Isolation | undefined,
-    private readonly log: Pick<Log, "warn"> | undefined,
-  ) {}
+    isolation: Isolation | undefined,
+  ) {
+    this.#level = isolation;
+  }
 
   /** The savepoint that the running code is in, or else the whole transaction. */
   get span(): Span {
@@ -125,10 +81,55 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     return this.#closed && this.#root.failure;
   }
 
+  /** Whether a request's transaction holds a write. */
+  get hasWrites(): boolean {
+    return this.#commits?.hasWrites ?? false;
+  }
+
   /** Runs the body. When this settles, none of its queries is in flight, and none can follow. */
-  cover<T>(body: (tx: Tx) => Promise<T>): Promise<T> {
-    const handle = this.database.adapter.guardQueries?.(this.tx, this);
-    return this.#root.cover(() => body(handle ?? guardMethods(this.tx, this)));
+  async cover<T>(body: (tx: Tx) => Promise<T>): Promise<T> {
+    const { adapter } = this.database;
+    const handle = adapter.guardQueries?.(this.tx, this);
+    this.#isBlind = handle === this.tx;
+    adapter.watchStatements?.(this.tx, (sql) => {
+      if (!OWN_STATEMENT.test(sql) && !this.#root.hasEnded) {
+        this.observe(sql);
+      }
+    });
+    const role = adapter.watchStatements === undefined ? "observes" : "checks";
+    const value = await this.#root.cover(() => body(handle ?? guardMethods(this.tx, this, role)));
+    for (const step of this.beforeCommit) {
+      await step();
+    }
+    return value;
+  }
+
+  /** From now on, {@link keepOnlyCommits} can tell the body's commits from its other writes. */
+  trackCommits(): void {
+    this.#commits = new Commits(this.#root);
+  }
+
+  /** Arranges that only the body's commits will commit. Returns false if it has none. */
+  async keepOnlyCommits(autocommits: boolean): Promise<boolean> {
+    const isolate = await this.#commits?.isolate(autocommits);
+    if (isolate !== undefined) {
+      this.beforeCommit.unshift(() => isolate((sql) => this.#query(sql)));
+    }
+    return isolate !== undefined;
+  }
+
+  /** Refuses a write that would commit outside the transaction, and keeps that from committing. */
+  refuse(why: string): never {
+    this.#root.fail(why);
+    this.refusal = new ReceiptError(`refused, because ${why}`);
+    throw this.refusal;
+  }
+
+  /** The running code gets the transaction's handle. */
+  handOut(): void {
+    if (this.#isBlind) {
+      this.#note("write");
+    }
   }
 
   /** The database or the library has ended the transaction, perhaps while the body still runs. */
@@ -138,7 +139,12 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     this.#root.fail("the database ended the transaction before the body returned", cause);
   }
 
-  check(): void {
+  check(sql?: string): void {
+    this.checkOpen();
+    this.observe(sql);
+  }
+
+  checkOpen(): void {
     const { span } = this;
     span.queries += 1;
     if (span.hasEnded) {
@@ -148,8 +154,60 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     }
   }
 
-  async run<T>(send: () => PromiseLike<T>): Promise<T> {
-    this.check();
+  /** Takes note of a statement that is about to be sent. */
+  observe(sql: string | undefined): void {
+    this.#note(this.#effectOf(sql));
+  }
+
+  async run<T>(send: () => PromiseLike<T>, sql?: string): Promise<T> {
+    return this.runAs(this.#effectOf(sql), send);
+  }
+
+  async runAs<T>(effect: Effect, send: () => PromiseLike<T>): Promise<T> {
+    this.checkOpen();
+    const span = this.#note(effect);
+    try {
+      return await this.#inTurn(send);
+    } catch (error) {
+      span.writes = Math.max(0, span.writes - Number(mayWrite(effect)));
+      span.hasFailedQuery = true;
+      throw error;
+    }
+  }
+
+  /** Also follows the savepoints that are set and rolled back in SQL. */
+  #effectOf(sql: string | undefined): Effect {
+    const effect = effectOf(sql, this.database.adapter.dialect);
+    const found = effect === "none" ? SAVEPOINT.exec(sql?.toLowerCase() ?? "") : null;
+    const [, verb, name] = found ?? [];
+    if (name === undefined) {
+      return effect;
+    }
+    const place = this.#named.findLastIndex((savepoint) => savepoint.name === name);
+    if (verb === "savepoint") {
+      this.#named.push({ name, undo: this.span.mark() });
+    } else if (place >= 0 && verb === "release") {
+      this.#named.splice(place);
+    } else {
+      this.#named[place]?.undo();
+    }
+    return effect;
+  }
+
+  #note(effect: Effect): Span {
+    const { span } = this;
+    if (effect !== "none") {
+      for (const watcher of this.watchers) {
+        watcher(effect, span);
+      }
+      span.writes += Number(mayWrite(effect));
+      this.hasLocks ||= effect !== "read";
+      this.#hasRead ||= effect === "read" || effect === "call";
+    }
+    return span;
+  }
+
+  #inTurn<T>(send: () => PromiseLike<T>): Promise<T> {
     const mayAutocommit = "hasRolledBack" in this.database.statements;
     if (!mayAutocommit || !Context.isSupported || sending.current === this) {
       return this.watch(send());
@@ -185,28 +243,29 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     return watched.finally(() => span.pending.delete(watched));
   }
 
-  async requireIsolation(level: string, isStrict = this.isolation !== undefined): Promise<void> {
+  async #isolation(): Promise<string> {
     const { database, tx } = this;
-    const actual =
-      this.isolation ?? (await this.run(() => database.statements.isolation(database.queryIn(tx))));
-    const rank = (name: string) => LEVELS.indexOf(name.toLowerCase().replace(/[^a-z]/g, ""));
+    const ask = () => database.statements.isolation(database.queryIn(tx));
+    return (this.#level ??= await this.runAs("none", ask));
+  }
+
+  async requireIsolation(level: string): Promise<void> {
+    const actual = await this.#isolation();
     if (rank(level) > rank(actual)) {
       const why = `a nested transaction needs ${level}, and the receipt's transaction is ${actual}`;
-      const error = new ReceiptError(`${why}: set the option isolation`);
-      if (isStrict || this.log === undefined) {
-        throw error;
-      }
-      this.log.warn(error.message);
+      throw new ReceiptError(`${why}: set the option isolation`);
     }
   }
 
-  warn(message: string): void {
-    this.log?.warn(message);
+  /** Whether plain reads now miss later commits, and a write would silently overwrite those. */
+  async hasFixedSnapshot(): Promise<boolean> {
+    const mayHave = this.#hasRead && this.database.adapter.dialect === "mysql" && !this.hasEnded;
+    return mayHave && rank(await this.#isolation()) === rank("repeatable read");
   }
 
   async nested<T>(run: () => T | PromiseLike<T>): Promise<T> {
-    this.check();
-    const undo = this.markJoins();
+    this.checkOpen();
+    const undo = this.span.mark();
     try {
       return await run();
     } catch (error) {
@@ -215,70 +274,81 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     }
   }
 
-  /** Returns the function to call when the work from now on is rolled back. */
-  markJoins(): () => void {
-    const before = this.joined.length;
-    return () => {
-      this.joined.slice(before).forEach((call) => (call.isUndone = true));
-    };
-  }
-
-  /** From now on, a commit or rollback of the running code acts on its savepoint. */
-  beginSession(): void {
-    this.span.session = this.markJoins();
-  }
-
+  /** Inside `withTransaction`, a commit of the running code acts on its savepoint. */
   async commitSession(): Promise<void> {
-    await this.#endSession("RELEASE SAVEPOINT");
-    await this.#send("SAVEPOINT", this.span);
-    this.beginSession();
+    const span = this.#session();
+    await this.#release(span);
+    await this.#send(`SAVEPOINT ${span.name}`);
   }
 
   async rollBackSession(): Promise<void> {
-    this.span.session?.();
-    await this.#endSession("ROLLBACK TO SAVEPOINT");
+    const span = this.#session();
+    span.undoAll();
+    await this.#send(`ROLLBACK TO SAVEPOINT ${span.name}`);
   }
 
-  async #endSession(verb: string): Promise<void> {
+  #session(): Span {
     const { span } = this;
-    if (span.session === undefined) {
+    if (!span.isSession) {
       const why = "the body tried to end the receipt's transaction: do that inside withTransaction";
       span.fail(why);
       throw new ReceiptError(`refused, because ${why}`);
     }
-    await this.#send(verb, span);
+    return span;
   }
 
-  #send(verb: string, { name }: Span): Promise<unknown> {
-    return this.run(() => this.database.queryIn(this.tx)`${{ sql: `${verb} ${name}` }}`);
+  #query(sql: string): Promise<unknown> {
+    return this.database.queryIn(this.tx)`${{ sql }}`;
+  }
+
+  #send(sql: string): Promise<unknown> {
+    return this.runAs("none", () => this.#query(sql));
+  }
+
+  /** Hands the work of a savepoint to its parent. */
+  async #release(span: Span): Promise<void> {
+    const { parent = this.#root } = span;
+    const isOutermost = span.isSession && parent === this.#root;
+    if (isOutermost && span.writes > 0 && this.#commits !== undefined) {
+      await this.#commits.add(span, (sql) => this.#send(sql));
+    } else {
+      await this.#send(`RELEASE SAVEPOINT ${span.name}`);
+      parent.writes += span.writes;
+    }
+    span.writes = 0;
+    for (const dependent of span.dependents.splice(0)) {
+      dependent.isBare &&= span.isBare;
+      parent.add(dependent);
+    }
   }
 
   /** Runs `work` in a savepoint, which is rolled back if `work` throws. */
-  async savepoint(work: () => Promise<void>): Promise<void> {
+  async savepoint(work: () => Promise<void>, isSession = false): Promise<void> {
     const parent = this.span;
     parent.savepoints += 1;
-    const done = parent.lastSavepoint.then(() => this.#savepoint(parent, work));
+    const done = parent.lastSavepoint.then(() => this.#savepoint(parent, work, isSession));
     parent.lastSavepoint = done.catch(() => undefined);
     await done.finally(() => (parent.savepoints -= 1));
   }
 
-  async #savepoint(parent: Span, work: () => Promise<void>): Promise<void> {
+  async #savepoint(parent: Span, work: () => Promise<void>, isSession: boolean): Promise<void> {
     const outer: Span[] = [];
     for (let one: Span | undefined = parent; one !== undefined; one = one.parent) {
       outer.push(one);
     }
     const countOuter = () => outer.reduce((sum, { queries }) => sum + queries, 0);
-    const span = new Span(this, parent);
-    const send = (verb: string) => this.#send(verb, span);
+    const span = new Span(this, parent, isSession);
+    const send = (verb: string) => this.#send(`${verb} ${span.name}`);
     // This counts the two statements that set the savepoint and roll it back.
     const expected = countOuter() + 2;
     await Promise.allSettled([...parent.pending].filter((one) => !parent.helpers.has(one)));
     await send("SAVEPOINT");
+    parent.child = span;
     try {
       const around = (spans.current ?? []).filter(({ hasEnded }) => !hasEnded);
       await spans.run([span, ...around], () => span.cover(work));
     } catch (error) {
-      span.isRolledBack = true;
+      span.rollBack();
       const isUndone = await send("ROLLBACK TO SAVEPOINT").then(
         () => true,
         () => false,
@@ -292,7 +362,14 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
       }
       throw error;
     }
-    await send("RELEASE SAVEPOINT");
+    try {
+      await this.#release(span);
+      span.outcome = "released";
+    } catch (error) {
+      // The transaction is aborted or gone, so this work can never commit.
+      span.rollBack();
+      throw error;
+    }
   }
 
   #ended(): ReceiptError {
@@ -305,6 +382,8 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
 const NO_QUERY =
   /^(is[A-Z].*|getTransactionStatus|on|once|off|emit|\w*[lL]istener(s|Count)?|eventNames|escape.*|format|ref|inspect|toJSON)$/;
 
+const TAKES_SQL = /^(query|execute|raw|unsafe)$/;
+
 function maySend(name: string | symbol): boolean {
   return typeof name === "string"
     ? !(name in Object.prototype || NO_QUERY.test(name))
@@ -313,10 +392,15 @@ function maySend(name: string | symbol): boolean {
 
 /**
  * The guard for any library: the methods of `tx` that may send a query throw once the body has ended.
- * With `areHelpers`, another guard inside `tx` sees each of their queries.
+ * Unless its `role` is "observes", something else reports their statements. With "helpers", another
+ * guard inside `tx` also waits for each of their queries.
  */
-export function guardMethods<Tx>(tx: Tx, lifetime: Lifetime, areHelpers = false): Tx {
-  const guard = (target: object, owner?: object, isChecked = true): object =>
+export function guardMethods<Tx>(
+  tx: Tx,
+  lifetime: Lifetime,
+  role: "observes" | "checks" | "helpers" = "checks",
+): Tx {
+  const guard = (target: object, owner?: object, isChecked = true, takesSql = false): object =>
     new Proxy(target, {
       get: (_, name) => {
         const value: unknown = Reflect.get(target, name);
@@ -327,18 +411,21 @@ export function guardMethods<Tx>(tx: Tx, lifetime: Lifetime, areHelpers = false)
         const { configurable, writable } = Reflect.getOwnPropertyDescriptor(target, name) ?? {};
         return configurable === false && writable === false
           ? value
-          : guard(value, target, maySend(name));
+          : guard(value, target, maySend(name), TAKES_SQL.test(String(name)));
       },
       set: (_, name, value) => Reflect.set(target, name, value),
       apply: (_, self, given: unknown[]) => {
         if (!isChecked) {
           return Reflect.apply(target as () => unknown, owner, given) as unknown;
         }
-        lifetime.check();
+        lifetime.checkOpen();
+        if (role === "observes") {
+          lifetime.observe(takesSql || Array.isArray(given[0]) ? textOf(given[0]) : undefined);
+        }
         const result: unknown = Reflect.apply(target as () => unknown, owner ?? self, given);
         // A callback is the program's own code, which a rollback must not wait for.
         const isQuery = isPlainPromise(result) && given.every((one) => typeof one !== "function");
-        return isQuery ? lifetime.watch(result, areHelpers) : result;
+        return isQuery ? lifetime.watch(result, role === "helpers") : result;
       },
     });
   return Object(tx) === tx ? (guard(tx as object) as Tx) : tx;

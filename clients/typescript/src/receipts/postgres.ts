@@ -8,6 +8,7 @@ import {
   type ReceiptAdapter,
   poolSize,
 } from "./adapter.js";
+import { textOf } from "./sql/effects.js";
 
 export interface QueryResult {
   readonly command: string;
@@ -76,10 +77,10 @@ function guardClient<C extends PgClient>(client: C, guard: QueryGuard): C {
     const send = () => client.query(...(given as [string]));
     // A cursor or a stream is returned as it is.
     if ("submit" in Object(given[0])) {
-      guard.check();
+      guard.check(textOf(given[0]));
       return send();
     }
-    const [sent, callback] = [guard.run(send), given.at(-1)];
+    const [sent, callback] = [guard.run(send, textOf(given[0])), given.at(-1)];
     return typeof callback === "function" ? void sent.catch(callback as () => void) : sent;
   };
   // If the body replaces `query`, that must not outlive it on the pooled client.

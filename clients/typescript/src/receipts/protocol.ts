@@ -1,6 +1,5 @@
 /** The protocol of `docs/internals/receipts.md`: one try to commit a payload with its effect. */
 
-import type { Log } from "../call/log.js";
 import type { Payload } from "../value/answers.js";
 import { WAIT_MAX_MS } from "../value/defaults.js";
 import {
@@ -30,14 +29,16 @@ export interface ReceiptTerms {
   readonly fingerprint?: string | undefined;
   /** Whether another fingerprint stands for the same request. */
   readonly accepts?: (stored: string) => Promise<boolean>;
-  readonly log?: Pick<Log, "warn">;
   readonly waitMs?: number | undefined;
   readonly isolation?: Isolation | undefined;
   /** The transaction in which the receipt is a savepoint. */
   readonly outer?: Lifetime | undefined;
 }
 
-type Body<Tx> = (tx: Tx, lifetime: Lifetime<Tx>) => Promise<Payload | null>;
+/** A body that returns "no receipt" commits its writes, and may run again. */
+export type Conclusion = Payload | null | "no receipt";
+
+type Body<Tx> = (tx: Tx, lifetime: Lifetime<Tx>) => Promise<Conclusion>;
 
 export class Receipt<Tx> {
   /** What became of the receipt. Undefined as long as nothing has. */
@@ -94,7 +95,7 @@ export class Receipt<Tx> {
   /** "again": the receipt is newer than the snapshot, or was swept since the insert. */
   async #try(body: Body<Tx>): Promise<"written" | "again" | "locked" | Row> {
     const database = this.#database;
-    const { isolation, log } = this.#terms;
+    const { isolation } = this.#terms;
     let phase = "claim" as "claim" | "body" | "commit";
     let lifetime: Lifetime<Tx> | undefined;
     try {
@@ -104,9 +105,11 @@ export class Receipt<Tx> {
           return claimed ?? "again";
         }
         phase = "body";
-        const own = (lifetime = new Lifetime(database, tx, isolation, log));
+        const own = (lifetime = new Lifetime(database, tx, isolation));
         const payload = await own.cover((handle) => body(handle, own));
-        if (!(await claimed.store(columnsOf(payload)))) {
+        const ending =
+          payload === "no receipt" ? claimed.discard() : claimed.store(columnsOf(payload));
+        if (!(await ending)) {
           const why = "the transaction has ended in its body, or the receipt was changed";
           throw this.#block(new ReceiptError(`the result cannot be stored: ${why}`));
         }

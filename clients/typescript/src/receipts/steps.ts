@@ -7,6 +7,8 @@ export type StepState = "running" | "committed" | Error;
 
 export class Steps {
   readonly #states = new Map<string, StepState>();
+  /** The failures of receipts that certainly have no effect. They also block their steps. */
+  readonly #failures = new Map<string, Error>();
 
   /** Whether a receipt exists, or may. */
   get hasReceipt(): boolean {
@@ -18,7 +20,7 @@ export class Steps {
     const open = [...this.#states.values()].find((state) => state !== "committed");
     return open === "running"
       ? new ReceiptError("a transaction is still running: await it before the action ends")
-      : open;
+      : (open ?? this.#failures.values().next().value);
   }
 
   /** Marks a step as running, and returns its state before that. */
@@ -32,7 +34,14 @@ export class Steps {
     return before;
   }
 
+  fail(step: string, error: unknown): void {
+    this.#failures.set(step, error instanceof Error ? error : new ReceiptError(String(error)));
+  }
+
   end(step: string, state: StepState | undefined): void {
+    if (state === "committed") {
+      this.#failures.delete(step);
+    }
     if (state === undefined) {
       this.#states.delete(step);
     } else {

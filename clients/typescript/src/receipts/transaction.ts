@@ -1,6 +1,5 @@
 /** One call of `lease.transaction`: a receipt with a codec, whose state its lease remembers. */
 
-import type { Log } from "../call/log.js";
 import { checkSize } from "../call/operations.js";
 import type { Payload } from "../value/answers.js";
 import { type Codec, decode } from "../value/codec.js";
@@ -44,7 +43,6 @@ interface Owner {
   readonly key: string;
   readonly fingerprint: string | undefined;
   readonly codec: Codec;
-  readonly log?: Log;
   readonly lease?: { join(join: Join): void };
 }
 
@@ -59,7 +57,8 @@ export async function transact<T, Tx>(
   if (typeof step !== "string" || !/^[^\p{Cc}\p{Cs}]{0,64}$/u.test(step)) {
     throw new InvalidArgument("must have up to 64 characters, and no control character", "step");
   }
-  const outer = Joinable.of(db);
+  const given = Joinable.of(db);
+  const outer = given?.kind === "request" ? given : undefined;
   const database = (outer?.savepoints() as Database<Tx> | undefined) ?? new Database(db);
   const receipt = new Receipt(database, {
     ...owner,
@@ -69,18 +68,46 @@ export async function transact<T, Tx>(
     outer: outer?.lifetime,
   });
   const before = steps.begin(step);
+  const thrown = new Set<unknown>();
+  let value: unknown;
+  const run = async (tx: Tx) => {
+    try {
+      value = await body(tx);
+    } catch (error) {
+      thrown.add(error);
+      throw error;
+    }
+    return payloadOf(codec, value);
+  };
   try {
-    let value: unknown;
-    const outcome = await receipt.write(async (tx) => payloadOf(codec, (value = await body(tx))));
+    const outcome = await (outer === undefined
+      ? Joinable.during("receipt", (enter) =>
+          receipt.write((tx, lifetime) => {
+            lifetime.handOut();
+            return enter(lifetime, tx, () => run(tx));
+          }),
+        )
+      : receipt.write(run));
     if (outer !== undefined && outer.owner !== owner.lease) {
       // The handler may yet roll back a savepoint of its own around this receipt.
       const exists = () => outer.lifetime.database.finished({ ...owner, step }).then(Boolean);
-      owner.lease?.join(outer.join(exists));
+      owner.lease?.join(outer.join({ verify: exists }));
     }
     return (outcome === "written" ? value : decode(codec, outcome.found)) as T;
+  } catch (error) {
+    if (receipt.state === undefined && !thrown.has(error) && !isRejection(database, error)) {
+      steps.fail(step, error);
+    }
+    throw error;
   } finally {
     steps.end(step, receipt.state ?? before);
   }
+}
+
+/** Whether the database has rejected the body's writes at the commit. That is the body's own error. */
+function isRejection<Tx>(database: Database<Tx>, error: unknown): boolean {
+  const failure = error instanceof ReceiptError ? undefined : database.classify(error);
+  return failure === "conflict" || failure === "constraint";
 }
 
 /** Nothing has committed yet, so a result that would be lost can still be refused. */

@@ -249,6 +249,36 @@ export class ReceiptError extends TenureError {
 }
 
 /**
+ * A lock without `timeoutMs` was still held after one lease, while this call's transaction held
+ * locks of its own. The holder may be waiting for those, and the database cannot see that deadlock.
+ */
+export class LockWaitExceeded extends TenureError {
+  override readonly name = "LockWaitExceeded";
+
+  constructor(scope: string, waitedMs: number) {
+    super(
+      `${scope}: waited ${String(waitedMs)} ms for a lock in a transaction that holds other locks, ` +
+        "which may be a deadlock. Take the lock before the first write, or pass timeoutMs",
+    );
+  }
+}
+
+/**
+ * On MySQL at repeatable read, a lock's block has read from a snapshot that is older than the lock,
+ * and then tried to write. The write was not sent, because it could undo the previous holder's.
+ */
+export class StaleSnapshot extends TenureError {
+  override readonly name = "StaleSnapshot";
+
+  constructor() {
+    super(
+      "the block of a lock has read from a snapshot that is older than the lock, so its write " +
+        "could lose an update. Use the isolation level read committed, or read with FOR UPDATE",
+    );
+  }
+}
+
+/**
  * Throw this from an action whose side effect may have happened, for example after a timeout.
  *
  * The lease is then left to expire instead of being released. The next holder within the TTL sees

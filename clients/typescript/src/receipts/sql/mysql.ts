@@ -55,12 +55,19 @@ WHERE scope = UNHEX(${scope}) AND \`key\` = UNHEX(${key}) AND step = UNHEX(${ste
       const stored = await read();
       return stored?.attempt === claim.attempt && stored.result !== null;
     };
+    const discard = async () => {
+      const isOwn = (await read())?.attempt === claim.attempt;
+      await query`
+DELETE FROM ${table} WHERE scope = UNHEX(${scope}) AND \`key\` = UNHEX(${key}) AND step = UNHEX(${step})
+  AND attempt = UNHEX(${attempt})`;
+      return isOwn;
+    };
     const wait = whole(claim.waitMs / 1000);
     await query`/*M! SET STATEMENT innodb_lock_wait_timeout = ${wait}, lock_wait_timeout = ${wait} FOR */
 INSERT IGNORE INTO ${table} (scope, \`key\`, step, fingerprint, attempt, written_at)
 VALUES (UNHEX(${scope}), UNHEX(${key}), UNHEX(${step}), UNHEX(${hex(claim.fingerprint)}), UNHEX(${attempt}), UTC_TIMESTAMP(6))`;
     const row = await read();
-    return row?.attempt === claim.attempt && row.result === null ? { store } : row;
+    return row?.attempt === claim.attempt && row.result === null ? { store, discard } : row;
   },
 
   read(query, table, name, waitMs) {

@@ -64,8 +64,15 @@ RETURNING attempt,
   CASE current_setting('synchronous_commit') WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END AS raised`;
       return stored?.["attempt"] === attempt;
     };
+    const discard = async () => {
+      const deleted = await query`
+DELETE FROM ${table} WHERE scope = CAST(${scope} AS text) AND key = CAST(${key} AS text)
+  AND step = CAST(${step} AS text) AND attempt = CAST(${attempt} AS text)
+RETURNING attempt`;
+      return deleted.length === 1;
+    };
     if (claim["claimed"] === "1") {
-      return { store };
+      return { store, discard };
     }
     return this.read(query, table, { scope, key, step });
   },
