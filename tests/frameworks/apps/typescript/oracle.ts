@@ -70,7 +70,7 @@ function startHono(): void {
       return new Response(null, { status, headers: { location: "/" } });
     })
     .onError((error, c) => {
-      console.error(error);
+      console.warn(error);
       return error instanceof HTTPException
         ? error.getResponse()
         : c.body(null, error instanceof Handled ? 200 : 500);
