@@ -36,14 +36,12 @@ options = Options(
     optional=True,
     allow_anonymous=True,
     exclude=["/login", "/auth/*"],
-    rollback_on_error=True,  # receipts
 )
 app.add_middleware(
     Idempotency,
     client=AsyncClient(),
     service="shop",
     principal=account_of,
-    inline_principal=True,  # account_of needs no session
     options=options,
     receipt=Sessions,  # receipts
 )

@@ -63,7 +63,7 @@ def order(request: Any) -> Any:
     """A group stands for an order, and a mail for a task."""
     flaw, name = getattr(settings, "FLAW", None), uuid.uuid4().hex
     if flaw == "second connection":
-        with contextlib.closing(connections.create_connection("default")) as second:
+        with contextlib.closing(connections["default"].copy("second")) as second:
             second.cursor().execute("INSERT INTO auth_group (name) VALUES (%s)", [name])
     else:
         Group.objects.create(name=name)

@@ -223,10 +223,10 @@ class Site(ClusterTestCase, TestCase):
                     response = self.client.post(route, headers={"idempotency-key": route})
             assert (response.status_code, response["idempotent-replayed"]) == (403, "true")
 
-    def test_a_307_after_a_write_is_reported(self) -> None:
+    def test_a_307_after_a_write_is_a_500(self) -> None:
         with self.assertLogs("tenure") as logs:
-            assert self.client.post("/form?status=307", headers=KEY).status_code == 307
-        assert ("Redirect with 303" in logs.output[0], Group.objects.count()) == (True, 0)
+            assert self.client.post("/form?status=307", headers=KEY).status_code == 500
+        assert ("with 303" in logs.output[0], Group.objects.count()) == (True, 0)
 
 
 class Commits(ClusterTestCase, TransactionTestCase):

@@ -15,7 +15,7 @@ from unittest import mock
 import django
 from django.conf import settings
 
-from tenure import Client, current_lease, receipts
+from tenure import Client, ReceiptError, current_lease, receipts
 from tenure.idempotency import scope_of
 
 client = Client()
@@ -59,13 +59,14 @@ django.setup()
 from django.contrib.auth.models import Group, User
 from django.core.handlers.asgi import ASGIHandler
 from django.core.management import call_command
-from django.db import connection, transaction
+from django.db import IntegrityError, connection, transaction
 from django.http import HttpResponse, StreamingHttpResponse
 from django.test import TransactionTestCase
 from django.test.runner import DiscoverRunner
 from rest_framework import routers, serializers, viewsets
 from rest_framework.authentication import TokenAuthentication
 from rest_framework.authtoken.models import Token
+from rest_framework.exceptions import PermissionDenied
 from rest_framework.response import Response
 
 from tenure.django.models import Receipt
@@ -135,10 +136,36 @@ class Requests(TransactionTestCase):
             assert retry["idempotent-replayed"] == "true"
         assert (Group.objects.count(), Receipt.objects.count()) == (1, 2)
 
-    def test_a_4xx_is_a_receipt_without_the_work(self) -> None:
+    def test_a_4xx_commits_what_it_would_without_a_key(self) -> None:
         assert self.post(lambda _: own_receipt(Response("no", 402))).status_code == 402
         self.forget()
-        assert (self.post().status_code, Group.objects.count()) == (402, 0)
+        assert (self.post().status_code, Group.objects.count()) == (402, 1)
+
+    def test_a_raised_4xx_rolls_back_only_under_atomic_requests(self) -> None:
+        for is_atomic in (True, False):
+            self.key += "2"
+            with mock.patch.dict(connection.settings_dict, ATOMIC_REQUESTS=is_atomic):
+                assert self.post(mock.Mock(side_effect=PermissionDenied)).status_code == 403
+            assert Group.objects.exists() != is_atomic
+
+    def test_a_4xx_after_a_caught_database_error(self) -> None:
+        def conflict(*_: Any) -> Any:
+            with contextlib.suppress(IntegrityError):
+                User.objects.create(username="ada")
+            return Response("taken", 409)
+
+        # The view's first write would commit without a key, but cannot.
+        assert (self.post(conflict).status_code, Group.objects.count()) == (500, 0)
+        with mock.patch.object(Groups, "create", conflict):
+            assert self.post().status_code == 409
+
+    def test_a_write_through_a_second_connection_is_refused(self) -> None:
+        def escape(response: Any) -> Any:
+            with contextlib.closing(connection.copy()) as second, contextlib.suppress(ReceiptError):
+                second.cursor().execute("INSERT INTO auth_group (name) VALUES ('outside')")
+            return response
+
+        assert (self.post(escape).status_code, Group.objects.count()) == (500, 0)
 
     def test_what_is_not_stored_rolls_back(self) -> None:
         def rolled_back(response: Any) -> Any:
@@ -232,10 +259,10 @@ class Requests(TransactionTestCase):
 
         with mock.patch.object(Groups, "get_exception_handler", return_value=lambda *_: Response()):
             assert (self.post(undone).status_code, Group.objects.count()) == (500, 0)
-            with self.assertLogs("tenure") as logged:
-                assert (self.post(lambda _: 1 / 0).status_code, Group.objects.count()) == (200, 1)
-            assert "rollback_on_error" in logged.output[0]
-        self.configure(rollback_on_error=True)
+            assert (self.post(lambda _: 1 / 0).status_code, Group.objects.count()) == (500, 0)
+            self.configure(rollback_on_error=False)
+            assert (self.post(lambda _: 1 / 0).status_code, Group.objects.count()) == (200, 1)
+        self.configure(rollback_on_error=None)
         self.key += "2"
         redirect = mock.Mock(return_value=HttpResponse(status=302))
         with mock.patch.dict(globals(), handler500=redirect):

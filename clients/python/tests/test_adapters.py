@@ -151,9 +151,7 @@ def test_a_body_may_change_the_search_path_in_the_callers_transaction(shop: Shop
 
 
 @on_sqlite
-def test_joining_is_stated_or_forbidden_or_warns(
-    shop: Shop, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_joining_can_be_forbidden(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
     def order(key: int, join: bool | None) -> None:
         shop.client.once(shop.key, key, lambda: lease().transaction(shop.db, bool, join=join))
 
@@ -162,10 +160,8 @@ def test_joining_is_stated_or_forbidden_or_warns(
         with pytest.raises(InvalidArgument, match="join"):
             order(1, False)
         order(1, True)
-        assert "has joined" not in caplog.text
         order(2, None)
-        order(3, None)
-    assert caplog.text.count("has joined an open transaction") == 1
+    assert not caplog.messages
 
 
 @on_sqlite
@@ -173,7 +169,7 @@ def test_joining_is_stated_or_forbidden_or_warns(
 def test_a_joined_transaction_that_never_commits_warns(
     shop: Shop, caplog: pytest.LogCaptureFixture
 ) -> None:
-    execute(shop.db, "SELECT 1")
+    shop.db.begin()
     shop.order(1)
     shop.client.close()
     assert "is still open" in caplog.text

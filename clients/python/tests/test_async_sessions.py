@@ -148,10 +148,10 @@ async def test_a_handler_recovers_from_a_constraint(shop: Shop, key: Key) -> Non
     [
         ("k", 500, False, []),
         (None, 500, False, [1]),
-        ("k", 402, False, []),
-        ("k", 402, True, [1]),
+        ("k", 402, False, [1]),
+        ("k", 429, False, []),
+        ("k", 429, True, [1]),
         ("k", 303, False, [1]),
-        ("k", 307, False, []),
     ],
 )
 async def test_an_exception_after_a_commit(
@@ -210,7 +210,7 @@ async def test_a_background_task_uses_the_session_and_an_entity(
 
     shop.serve(handler)
     assert (await shop.post(key))[0] == status
-    assert shop.rows() == ([2] if key and status == 402 else [1, 12])
+    assert shop.rows() == [1, 12]
 
 
 async def test_a_task_that_outlives_a_rollback_cannot_write(shop: Shop) -> None:
@@ -268,17 +268,18 @@ async def test_a_joined_once_is_undone_with_its_writes(shop: Shop, source: str) 
 
 
 @pytest.mark.parametrize("isolation", [None, "serializable"])
-async def test_a_level_is_never_lowered_silently(
-    shop: Shop, caplog: pytest.LogCaptureFixture, isolation: Optional[str]
-) -> None:
+async def test_a_level_is_never_lowered_silently(shop: Shop, isolation: Optional[str]) -> None:
     async def handler(db: AsyncSession) -> Any:
         await db.connection(execution_options={"isolation_level": "SERIALIZABLE"})
         return await db.scalar(text("SHOW transaction_isolation"))
 
     shop.serve(handler, isolation=isolation)
     assert await shop.post(None) == (200, "serializable")
-    assert await shop.post() == (200, isolation or "read committed")
-    assert ("asks for SERIALIZABLE" in caplog.text) == (isolation is None)
+    if isolation is None:
+        with pytest.raises(InvalidArgument, match="asks for SERIALIZABLE"):
+            await shop.post()
+    else:
+        assert await shop.post() == (200, isolation)
 
 
 async def test_a_local_setting_lasts_until_the_request_ends(shop: Shop) -> None:

@@ -20,7 +20,7 @@ import services  # noqa: F401 - it configures Django
 from scripted import Node
 from tenure import asgi, wsgi
 from tenure.django import csrf
-from test_principal_task import post
+from test_request_task import post
 
 
 def view(request: Any) -> Any:

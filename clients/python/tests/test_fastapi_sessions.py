@@ -13,7 +13,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 
 from cluster import PATIENCE
 from scripted import Node
-from tenure import ReceiptError, asgi, receipts
+from tenure import InvalidArgument, ReceiptError, asgi, receipts
 from tenure.fastapi import session_dependency
 from test_receipts import engine, lease, on_postgresql  # noqa: F401 - a fixture
 
@@ -51,8 +51,7 @@ class Service:
 
         @app.post("/elsewhere/{shop}")
         def elsewhere() -> None:
-            with sessions.begin() as db:
-                self.add(db, uuid.uuid4().int % 1000)
+            """Its effect is not in the database."""
 
         source = {"sessionmaker": sessions, "engine": engine, "function": lambda: Session(engine)}
         self.client = self.node.async_client()
@@ -206,9 +205,7 @@ async def test_a_background_task_follows_the_commit(engine: Any, key: Optional[s
 
 @on_postgresql
 @pytest.mark.parametrize("isolation", [None, "serializable"])
-async def test_a_level_is_never_lowered_silently(
-    engine: Any, caplog: pytest.LogCaptureFixture, isolation: Optional[str]
-) -> None:
+async def test_a_level_is_never_lowered_silently(engine: Any, isolation: Optional[str]) -> None:
     def handler(db: Session) -> Any:
         db.connection(execution_options={"isolation_level": "SERIALIZABLE"})
         return db.scalar(sqlalchemy.text("SHOW transaction_isolation"))
@@ -216,8 +213,11 @@ async def test_a_level_is_never_lowered_silently(
     service = Service(engine, isolation=isolation)
     service.handler = handler
     assert await service.post(None) == (200, "serializable")
-    assert await service.post() == (200, isolation or "read committed")
-    assert ("asks for SERIALIZABLE" in caplog.text) == (isolation is None)
+    if isolation is None:
+        with pytest.raises(InvalidArgument, match="asks for SERIALIZABLE"):
+            await service.post()
+    else:
+        assert await service.post() == (200, isolation)
 
 
 @on_postgresql
@@ -241,16 +241,6 @@ async def test_an_unused_transaction_is_reported_once_per_route(
     ):
         await service.post(str(key), path)
     assert len(caplog.messages) == caplog.text.count("'POST /elsewhere/{shop}' succeeded") == warns
-
-
-@on_postgresql
-async def test_a_handler_that_redirects_with_307_is_reported(
-    engine: Any, caplog: pytest.LogCaptureFixture
-) -> None:
-    service = Service(engine)
-    service.handler = lambda db: service.add(db) and fastapi.responses.RedirectResponse("/")
-    assert (await service.post(), service.rows()) == ((307, None), [])
-    assert "Redirect with 303" in caplog.text
 
 
 @on_postgresql

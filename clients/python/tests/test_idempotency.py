@@ -156,7 +156,7 @@ def test_a_handler_that_is_unsure_or_cut_off_is_not_released(
     assert [send.path for send in node.sends] == ["/v1/acquire", *ends] * 2
 
 
-def test_a_request_that_its_server_cancels_is_recorded_before_the_shutdown() -> None:
+def test_a_running_request_is_recorded_before_the_shutdown() -> None:
     async def run() -> None:
         node, begun, go = Node(), asyncio.Event(), asyncio.Event()
 
@@ -175,13 +175,12 @@ def test_a_request_that_its_server_cancels_is_recorded_before_the_shutdown() -> 
             request(guarded, extensions={"tls": {}, "http.response.pathsend": {}})
         )
         await begun.wait()
-        serving.cancel()
-        await asyncio.wait([serving])
         go.set()
         messages: asyncio.Queue[asgi.Message] = asyncio.Queue()
         messages.put_nowait({"type": "lifespan.shutdown"})
         await guarded({"type": "lifespan"}, messages.get, messages.put)
         assert [send.path for send in node.sends] == ["/v1/acquire", "/v1/complete"]
+        await serving
 
     asyncio.run(run())
 
@@ -233,7 +232,7 @@ def test_an_asgi_middleware_refuses_requests_while_it_drains() -> None:
     async def run() -> None:
         async def handler(*_: Any) -> None:
             draining.append(asyncio.ensure_future(app.drain()))
-            answers.append(await request(app))
+            answers.append(await asyncio.ensure_future(request(app)))
 
         draining: list[asyncio.Task[None]] = []
         app = asgi.Idempotency(handler, Node().async_client(), "s", lambda _: "ada", options)

@@ -246,9 +246,9 @@ async def test_a_failed_store_does_not_show_the_key(engine: Any, library: str, k
 
 
 @on_postgresql
-@pytest.mark.parametrize(("join", "warnings"), [(None, 1), (False, 0)])
+@pytest.mark.parametrize("join", [None, False])
 async def test_a_plain_once_completes_at_once(
-    engine: Any, caplog: pytest.LogCaptureFixture, join: Any, warnings: int
+    engine: Any, caplog: pytest.LogCaptureFixture, join: Any
 ) -> None:
     async def handler(_: Any) -> int:
         for key in "ab":
@@ -257,13 +257,13 @@ async def test_a_plain_once_completes_at_once(
 
     node = Node()
     async with serving(engine, node.async_client()) as orders:
-        assert (await orders.post(handler), caplog.text.count("join=True")) == ((201, 2), warnings)
+        assert (await orders.post(handler), caplog.text.count("join=True")) == ((201, 2), 0)
 
 
 @on_postgresql
-@pytest.mark.parametrize("rolls_back", [False, True])
+@pytest.mark.parametrize("rolls_back", [None, False, True])
 async def test_an_exception_handler_that_reports_success(
-    engine: Any, caplog: pytest.LogCaptureFixture, rolls_back: bool
+    engine: Any, rolls_back: bool | None
 ) -> None:
     async def handler(tx: Any, error: Exception) -> None:
         await orders.insert(tx)
@@ -273,8 +273,7 @@ async def test_an_exception_handler_that_reports_success(
         orders.app.add_exception_handler(KeyError, lambda *_: fastapi.Response(None, 302))
         orders.app.middleware("http")(lambda request, call_next: call_next(request))
         status, _ = await orders.post(lambda tx: handler(tx, KeyError()))
-        seen = status, orders.rows(), "rollback_on_error" in caplog.text
-        assert seen == ((500, [], False) if rolls_back else (302, [1], True))
+        assert (status, orders.rows()) == ((302, [1]) if rolls_back is False else (500, []))
         redirect = fastapi.HTTPException(303)
         assert await orders.post(lambda tx: handler(tx, redirect), "other") == (303, None)
 
@@ -282,10 +281,10 @@ async def test_an_exception_handler_that_reports_success(
 @on_postgresql
 @pytest.mark.parametrize(
     ("isolation", "response"),
-    [(None, "read committed"), ("serializable", "serializable"), ("repeatable read", "refused")],
+    [(None, "refused"), ("serializable", "serializable"), ("repeatable read", "refused")],
 )
 async def test_a_level_is_never_lowered_silently(
-    engine: Any, caplog: pytest.LogCaptureFixture, isolation: Any, response: str
+    engine: Any, isolation: Any, response: str
 ) -> None:
     async def handler(session: Any) -> Any:
         try:
@@ -296,7 +295,6 @@ async def test_a_level_is_never_lowered_silently(
 
     async with serving(engine, Node().async_client(), "session", isolation=isolation) as orders:
         assert await orders.post(handler) == (201, response)
-    assert ("asks for SERIALIZABLE" in caplog.text) == (isolation is None)
 
 
 def test_only_a_new_transaction_takes_a_level(shop: Shop) -> None:

@@ -147,8 +147,7 @@ def test_a_call_right_after_the_callers_transaction_sees_its_outcome(shop: Shop)
     with shop.atomic():
         with shop.atomic():
             assert shop.order(2) == Ran(2)
-        with pytest.raises(tenure.AlreadyInProgress):
-            shop.order(3)
+        assert shop.order(3) == Replayed(2)
     assert (shop.order(4), shop.rows()) == (Replayed(2), [2])
 
 
@@ -318,20 +317,6 @@ def test_a_view_under_atomic_requests_runs_again_after_a_rollback(
             response = werkzeug.test.Client(app).post(headers=headers, buffered=True)
             assert (response.status_code, response.text) == expected
     assert shop.rows() == [2]
-
-
-@on_sqlite
-@with_django
-def test_plain_once_warns_once_in_a_transaction(
-    shop: Shop, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("tenure._internal.receipts.drivers._has_warned", False)
-    shop.client.once(shop.key, 0, int)
-    with shop.atomic():
-        shop.order(1)
-        assert "Django transaction" not in caplog.text
-        assert [shop.client.once(shop.key, n, int) for n in (1, 2, 1)][-1] == Replayed(0)
-    assert caplog.text.count("Django transaction") == 1
 
 
 @on_postgresql

@@ -114,7 +114,9 @@ def test_django() -> None:
 def test_three_sends_find_what_escapes_in_fastapi(site: Site, flaw: str | None) -> None:
     def also(later: fastapi.BackgroundTasks) -> None:
         if flaw == "second connection":
-            with page.engine.begin() as db:
+            with sqlalchemy.create_engine(
+                page.engine.url, poolclass=sqlalchemy.NullPool
+            ).begin() as db:
                 execute(db, f"INSERT INTO {site.name} DEFAULT VALUES")
         if flaw == "early task":
             queued.append("mail")

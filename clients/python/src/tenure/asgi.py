@@ -5,11 +5,11 @@ request runs once, and its retries get the same response. See docs/use/middlewar
 from __future__ import annotations
 
 import asyncio
-import contextvars
+import contextlib
 import inspect
 from collections.abc import Awaitable, Coroutine, Iterator, MutableMapping
 from functools import partial
-from typing import Any, Callable
+from typing import Any, Callable, TypeVar
 from urllib.parse import quote
 
 from tenure._internal.idempotency.asgi_receipt import HeldBack, old_starlette, route_of, text_of
@@ -34,6 +34,8 @@ from tenure.tasks.client import AsyncClient
 from tenure.tasks.lease import AsyncLease
 
 __all__ = ["Fallback", "Idempotency", "Options", "Reply"]
+
+T = TypeVar("T")
 
 Scope = MutableMapping[str, Any]
 """The ASGI connection scope: a request's method, path and headers. It is unrelated to a Tenure
@@ -61,17 +63,15 @@ class Idempotency:
     set, because a replay never reaches ``app``.
 
     With ``receipt``, the handler runs in a SQL transaction, ``request.state.transaction``, that
-    also stores a successful response, so the writes in that transaction commit at most once. By
-    default, a status of 307, 308, or 400 and above rolls them back. ``receipt`` is a SQLAlchemy
-    engine or session factory (synchronous or asynchronous), an asyncpg Pool, an AsyncAdapter, or a
-    function that returns an async context manager for a connection. ``receipt_schema`` is the
-    database schema of the table ``tenure_receipts``.
+    also stores a successful response, so the writes in that transaction commit at most once. A 401
+    or a stored 4xx keeps only what the handler has committed itself, and any other error rolls
+    everything back. ``receipt`` is a SQLAlchemy engine or session factory (synchronous or
+    asynchronous), an asyncpg Pool, an AsyncAdapter, or a function that returns an async context
+    manager for a connection. ``receipt_schema`` is the database schema of the table
+    ``tenure_receipts``.
 
-    A deduplicated handler runs in its own task, so that it survives a disconnect. By default, a
-    request with a key enters that task before ``principal`` is called, so that both can share a
-    task-scoped session. With ``inline_principal``, that function and the handler of an anonymous
-    request stay in the caller's task, as they always do with ``receipt``. Set it if outer
-    middleware owns a task-scoped session, or cancels handlers that use anyio's shield.
+    The handler runs in the task of its request, as it does without a key. It does not see its
+    client's disconnect until its response is stored.
     """
 
     def __init__(
@@ -84,14 +84,12 @@ class Idempotency:
         *,
         receipt: Any = None,
         receipt_schema: str | None = None,
-        inline_principal: bool = False,
     ) -> None:
         if not isinstance(client, AsyncClient):
             raise TypeError("an ASGI application needs a tenure.AsyncClient")
         self._app = app
         self._client = client
         self._principal = principal
-        self._is_principal_inline = inline_principal or receipt is not None
         self._gate = RequestGuard(
             client, service, options or Options(), has_receipt=receipt is not None
         )
@@ -100,7 +98,8 @@ class Idempotency:
         self._backend = None if receipt is None else _backend(client, receipt, receipt_schema)
         if receipt is not None and self._gate.options.disconnect_timeout is not None:
             raise InvalidArgument("cannot be combined with a receipt", "disconnect_timeout")
-        if self._gate.options.rollback_on_error and (version := old_starlette()):
+        rolls_back = receipt is not None and self._gate.options.rollback_on_error is not False
+        if rolls_back and (version := old_starlette()):
             self._gate.warn_once(
                 "starlette",
                 f"rollback_on_error misses handled exceptions on Starlette {version}, so their "
@@ -122,48 +121,17 @@ class Idempotency:
         except Problem as problem:
             await _answer(send, guard.refusal(problem))
             return
-        if field is not None and not self._is_principal_inline:
-            await self._in_one_task(scope, field, receive, send)
-            return
-        principal = await self._find_principal(scope)
+        found = self._principal(scope)
+        principal = await found if inspect.isawaitable(found) else found
         if guard.lets_pass(principal, field):
             await self._app(scope, receive, send)
-        else:
-            # Some servers cancel a request whose client has gone. Its handler must go on.
-            await _attend(self._background.start(self._serve(scope, principal, receive, send)))
-
-    async def _find_principal(self, scope: Scope) -> Principal:
-        found = self._principal(scope)
-        return await found if inspect.isawaitable(found) else found
-
-    async def _in_one_task(self, scope: Scope, field: str, receive: Receive, send: Send) -> None:
-        """The principal function and the handler may share a session that is scoped by task. Until
-        the request is known to be deduplicated, that task behaves as a part of the caller's."""
-        left = contextvars.Context()
-
-        async def run() -> None:
-            nonlocal left
-            try:
-                principal = await self._find_principal(scope)
-                if self._gate.lets_pass(principal, field):
-                    await self._app(scope, receive, send)
-                    return
-            finally:
-                left = contextvars.copy_context()
-            self._background.protect()
-            await self._serve(scope, principal, receive, send)
-
-        task = self._background.start(run(), is_protected=False)
+            return
+        outer = current.get()
         try:
-            await _attend(task)
-        except asyncio.CancelledError:
-            if not self._background.is_protected(task) and task.cancel():
-                await asyncio.wait({task})
-            raise
+            with self._background.serving():
+                await self._serve(scope, principal, receive, send)
         finally:
-            # Outer middleware may read them, as for an access log.
-            for variable, value in left.items():
-                variable.set(value)
+            current.set(outer)
 
     async def drain(self) -> None:
         """Prepares for a shutdown: waits until the handlers of deduplicated requests have finished
@@ -220,7 +188,7 @@ class Idempotency:
             scope["extensions"] = {name: it for name, it in offered.items() if name not in _UNSEEN}
             listen_for_csrf(scope, admitted)
             if whole is not None:
-                held = HeldBack(body, guard.options.response_limit, gone)
+                held = HeldBack(body, guard.options.response_limit, gone, send)
                 await self._run_with_receipt(whole, admitted, held, scope, send)
             else:
                 running = _Running(
@@ -239,27 +207,22 @@ class Idempotency:
     ) -> None:
         async def handle(tx: Any) -> Any:
             whole.watch_thread(lambda: route_of(held.scope))
-            try:
-                reply = await held.respond(self._app, scope, tx)
-            except BaseException:
-                # It must not use the connection after the rollback.
-                await held.stop()
-                raise
+            reply = await held.respond(tx)
             if is_csrf_refusal(holding, reply):
                 whole.decline(reply)
-            whole.note_use(reply, route_of(scope), is_used=held.is_used, is_automatic=False)
+            whole.note_use(reply, route_of(scope), is_used=held.is_used)
             return whole.result_of(reply, has_raised=held.has_raised)
 
         lease = AsyncLease(holding, self._client._connections)
         current.set((lease,))
         try:
             lease._enter()
-            replacement = await whole.run(holding, handle)
-            await (held.send(send) if replacement is None else _answer(send, replacement))
+            transaction = self._background.start(whole.run(holding, handle))
+            if (replacement := await held.run(self._app, scope, transaction)) is not None:
+                await _answer(send, replacement)
         finally:
             self._gate.leave(holding, Cause.UNSURE)
             self._gate.close(holding)
-            await held.stop()
             await whole.finish()
 
     async def _read(self, receive: Receive) -> bytes:
@@ -313,50 +276,39 @@ def _backend(client: AsyncClient, source: Any, schema: str | None) -> Backend:
 
 
 class _Background:
-    """Work that goes on when its caller is cancelled."""
+    """What a drain waits for: requests, and their work that goes on if they are cancelled."""
 
     def __init__(self) -> None:
         # An event loop has only weak references to its tasks.
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._protected: set[asyncio.Task[None]] = set()
+        self._running: set[asyncio.Future[Any]] = set()
 
-    def start(
-        self, work: Coroutine[Any, Any, None], *, is_protected: bool = True
-    ) -> asyncio.Task[None]:
+    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.ensure_future(work)
-        self._tasks.add(task)
-        if is_protected:
-            self._protected.add(task)
+        self._running.add(task)
         task.add_done_callback(self._end)
         return task
 
-    def protect(self) -> None:
-        """From now on, the current task is not cancelled with its caller, and a drain awaits it."""
-        task = asyncio.current_task()
-        assert task is not None
-        self._protected.add(task)
-
-    def is_protected(self, task: asyncio.Task[None]) -> bool:
-        return task in self._protected
+    @contextlib.contextmanager
+    def serving(self) -> Iterator[None]:
+        ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._running.add(ended)
+        try:
+            yield
+        finally:
+            self._running.discard(ended)
+            ended.set_result(None)
 
     async def ended(self) -> None:
-        """Waits until all protected work in the current event loop has ended."""
+        """Waits until all work in the current event loop has ended."""
         here = asyncio.get_running_loop()
-        while tasks := {task for task in self._protected if task.get_loop() is here}:
+        while tasks := {task for task in self._running.copy() if task.get_loop() is here}:
             await asyncio.wait(tasks)
 
-    def _end(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
-        self._protected.discard(task)
+    def _end(self, task: asyncio.Task[Any]) -> None:
+        self._running.discard(task)
         if not task.cancelled():
             # Otherwise asyncio reports it as never retrieved if the caller is gone.
             task.exception()
-
-
-async def _attend(task: asyncio.Task[None]) -> None:
-    """Waits for work in the background. A cancellation ends only the wait."""
-    await asyncio.wait({task})
-    task.result()
 
 
 class _Running:
@@ -386,7 +338,9 @@ class _Running:
         self._method = ""
         self._length: int | None = None
         self._size = 0
-        self._deciding: asyncio.Task[None] | None = None
+        self._deciding: asyncio.Task[Fields | Reply | None] | None = None
+        self._last: Message | None = None
+        """The end of the response, until it is passed on."""
         self._opened = asyncio.Event()
         self._reveals_disconnect = asyncio.Event()
         self._disconnect_timer: asyncio.TimerHandle | None = None
@@ -417,7 +371,7 @@ class _Running:
     async def _conclude(self, error: BaseException | None) -> bool:
         """Ends the lease if no whole response has. Returns whether an answer took its place."""
         if self._deciding is not None:
-            await asyncio.wait([self._deciding])
+            await self._deliver()
             # Starlette raises an error again after it has rendered it.
             return self._is_replaced and error is joining.blocker(self._holding)
         is_open = self._opened.is_set()
@@ -458,6 +412,8 @@ class _Running:
     async def _take(self, message: Message) -> None:
         kind = message["type"]
         is_decided = self._deciding is not None and self._deciding.done()
+        if is_decided:
+            await self._deliver()
         if is_decided or kind not in ("http.response.start", "http.response.body"):
             if not self._is_replaced:
                 await self._send(message)
@@ -481,18 +437,26 @@ class _Running:
         # With its declared length, a client has the whole response.
         if not message.get("more_body") or (self._length and self._size >= self._length):
             # The application may cancel its own send, after a timeout of its own.
-            self._deciding = self._background.start(self._decide(message))
-            await _attend(self._deciding)
+            self._last, self._deciding = message, self._background.start(self._decide())
+            await self._deliver()
         elif self._size > self._guard.options.response_limit:
             await self._pass_on(message, [])
 
-    async def _decide(self, last: Message) -> None:
-        verdict: Fields | Reply | None
+    async def _decide(self) -> Fields | Reply | None:
         assert self._head is not None
         if is_truncated(self._size, self._length, self._head[1]) or self._may_have_stopped():
-            verdict = await self._drive(self._guard.fail(self._holding, None, has_head=True))
-        else:
-            verdict = await self._drive(self._guard.conclude(self._holding, self._reply()))
+            return await self._drive(self._guard.fail(self._holding, None, has_head=True))
+        return await self._drive(self._guard.conclude(self._holding, self._reply()))
+
+    async def _deliver(self) -> None:
+        """Sends the response once it is recorded. This runs in the application's task, because the
+        ``send`` of an outer middleware may commit a task-scoped session."""
+        assert self._deciding is not None
+        await asyncio.wait([self._deciding])
+        last, self._last = self._last, None
+        if last is None:
+            return
+        verdict = self._deciding.result()
         try:
             if isinstance(verdict, Reply) and not self._opened.is_set():
                 self._is_replaced = True

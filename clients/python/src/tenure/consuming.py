@@ -16,6 +16,7 @@ from tenure._internal.call.steps import Call, Pause
 from tenure._internal.call.trace import UNWATCHED, Watch
 from tenure._internal.lease import blocks, joining
 from tenure._internal.lease.acquire import acquire_lease
+from tenure._internal.lease.action import Action
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.ending import Cause, chain_of
 from tenure._internal.lease.hold import Holding
@@ -67,7 +68,9 @@ class Consumed:
     """True if this call ran the action, and False if the message was a duplicate."""
     recorded: bool
     """False if the action has returned, but the cluster has not stored that. The client keeps
-    trying in the background, unless the lease was lost. A duplicate may then run again."""
+    trying in the background, unless the lease was lost. A duplicate may then run again. Also
+    false if the action has left writes in an open SQLAlchemy session: the record is then completed
+    after your commit, so commit before you acknowledge."""
 
 
 DUPLICATE = Consumed(ran=False, recorded=True)
@@ -137,11 +140,11 @@ class Consumption(WaitingCall):
             raise _retry_later(trouble) from error
         return True
 
-    def record(self) -> Call[Consumed]:
+    def record(self, action: Action) -> Call[Consumed]:
         """Completes the record of an action that has returned. Only a receipt can fail this."""
         holding = self._held()
         self._watch.acted("ran")
-        if (blocker := _blocker(holding)) is not None:
+        if (blocker := _blocker(holding) or action.join_or_block(holding)) is not None:
             yield from holding.end(Cause.CUT_OFF)
             raise blocker
         lease, limits = self._options.lease, self._options.limits
@@ -157,7 +160,7 @@ class Consumption(WaitingCall):
                 self._watch.end(error)
                 log.warning("a message in %s is done, but %s", holding.scope, error)
                 return Consumed(ran=True, recorded=False)
-        return Consumed(ran=True, recorded=True)
+        return Consumed(ran=True, recorded=not holding.is_deferred)
 
     def end_run(self) -> None:
         """Leaves to the manager what an interrupt between two steps has left undone."""

@@ -208,6 +208,30 @@ class AlreadyInProgress(TenureError):
         self.expired = expired
 
 
+class LockWaitExceeded(TenureError):
+    """A ``lock`` without a ``timeout`` has waited for a whole lease inside a SQL transaction that
+    holds locks of its own. The lock's holder may be waiting for that transaction, and the database
+    cannot detect such a deadlock. The block has not run: roll back, and retry the transaction."""
+
+    def __init__(self, seconds: float) -> None:
+        super().__init__(
+            f"waited {seconds:g} s for a lock inside a transaction that holds other locks, which "
+            "may be a deadlock: take the lock before the transaction writes, or pass a timeout"
+        )
+
+
+class StaleSnapshot(TenureError):
+    """On MySQL at repeatable read, a lock's block has read from a snapshot that is older than the
+    lock, and has then tried to write. The write could overwrite the previous holder's changes, so
+    it was not sent."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "the block has read from a snapshot that is older than its lock, so this write could "
+            "lose an update: use the isolation level read committed, or read with FOR UPDATE"
+        )
+
+
 class AlreadyComplete(TenureError):
     """No lease was granted, because the action for this key has already completed.
     ``replay.payload`` is the stored payload, if any. For a result that was not kept, it is a

@@ -8,7 +8,10 @@ from fastapi import Depends, Request
 from sqlalchemy.orm import Session
 
 from tenure._internal.idempotency.asgi_receipt import is_failure
+from tenure._internal.receipts import visible
+from tenure._internal.receipts.open_transaction import caller
 from tenure._internal.receipts.request import open_request
+from tenure._internal.receipts.sqlalchemy_transactions import followed
 from tenure.errors import InvalidArgument
 from tenure.receipts.on_threads import InThread
 
@@ -28,7 +31,7 @@ _BEFORE_RESPONSE: dict[str, Any] = (
 
 def session_dependency(
     sessions: Callable[[], AnySession], *, commit_on_return: bool = True
-) -> Callable[..., AnySession]:
+) -> Callable[..., Awaitable[AnySession]]:
     """Returns a FastAPI dependency that provides a synchronous SQLAlchemy session. For a request
     that the middleware deduplicates, the session uses the middleware's transaction. For any other
     request, it is an ordinary session.
@@ -46,8 +49,8 @@ def session_dependency(
     count, with and without a key: use that to replace a dependency that only closes its session.
 
     In a deduplicated request, the handler's own ``commit()`` and ``rollback()`` act on a savepoint,
-    and its writes become durable only together with the stored response: by default, a status of
-    307, 308, or 400 and above rolls them back. Write from ``def`` handlers, because a write in an
+    and its writes become durable only together with the response. A 5xx, or a 4xx other than 401
+    that asks for a retry, rolls them back. Write from ``def`` handlers, because a write in an
     ``async def`` handler can freeze the event loop. Avoid FastAPI 0.118 to 0.120, which end
     dependencies only after the response.
     """
@@ -74,8 +77,10 @@ def session_dependency(
             session.rollback()
             raise
 
-    # Without a scope of its own, this can be used wherever an ordinary dependency can.
-    def get_session(session: Any = Depends(committing, **_BEFORE_RESPONSE)) -> AnySession:  # noqa: B008
+    # Without a scope of its own, this can be used wherever an ordinary dependency can. It is
+    # asynchronous, because the handler does not inherit the context of a thread.
+    async def get_session(session: Any = Depends(committing, **_BEFORE_RESPONSE)) -> AnySession:  # noqa: B008
+        _provide(session, commit_on_return=commit_on_return)
         found: AnySession = session
         return found
 
@@ -127,10 +132,19 @@ def async_session_dependency(
     async def get_session(
         session: Any = Depends(committing, **_BEFORE_RESPONSE),  # noqa: B008
     ) -> AnyAsyncSession:
+        _provide(session.sync_session, commit_on_return=commit_on_return)
         found: AnyAsyncSession = session
         return found
 
     return get_session
+
+
+def _provide(session: Session, *, commit_on_return: bool) -> None:
+    """Lets the locks and actions of the handler end with the session's transactions."""
+    given = followed(session)
+    given.needs_commit, given.owner = not commit_on_return, caller()
+    # A test client may send all of its requests from one task.
+    visible.provided.set((*(it for it in visible.provided.get() if it.is_alive()), given))
 
 
 def _note_failure(error: BaseException) -> None:

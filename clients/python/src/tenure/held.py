@@ -147,20 +147,22 @@ class Held:
           annotation of ``body`` gives the type.
         - ``schema``: the database schema that contains the receipts table.
         - ``join``: what to do if a Django connection or a Session already has a transaction open.
-          By default, the receipt joins it with a warning, and the record is completed only after
-          you commit. True omits the warning, and False refuses the call. Other connections must be
-          idle, except for a middleware's transaction.
+          By default, the receipt joins it, and the record is completed only after you commit. A
+          transaction that a Session has begun by itself, as for a read, is joined only with True.
+          False refuses any open transaction. Other connections must be idle, except for a
+          middleware's transaction.
         - ``isolation``: "read committed", "repeatable read" or "serializable". The default is the
           connection's level.
 
         Raises :class:`FingerprintMismatch` if the receipt belongs to a different request, and
-        :class:`AlreadyInProgress` if ``wait`` runs out. After these errors, and after a commit with
-        an unknown outcome, the record is not completed unless a retry of the step succeeds.
+        :class:`AlreadyInProgress` if ``wait`` runs out. After these errors, and after any other
+        that does not come from ``body``, the record is not completed unless a retry of the step
+        succeeds.
         """
-        work: drivers.Work[T] = self._transaction(
-            body, step, wait, codec, returns, schema, join, isolation
-        ).run
-        return drivers.run(db, work)
+        receipt = self._transaction(body, step, wait, codec, returns, schema, join, isolation)
+        work: drivers.Work[T] = receipt.run
+        with receipt.blocking_on_failure():
+            return drivers.run(db, work)
 
     async def atransaction(
         self,
@@ -190,10 +192,10 @@ class Held:
         (5 by default; MySQL and SQLite use the connection's lock timeout). :meth:`transaction`
         describes the other options.
         """
-        work: drivers.Work[T] = self._transaction(
-            body, step, wait, codec, returns, schema, join, isolation
-        ).run
-        return await drivers.arun(db, work)
+        receipt = self._transaction(body, step, wait, codec, returns, schema, join, isolation)
+        work: drivers.Work[T] = receipt.run
+        with receipt.blocking_on_failure():
+            return await drivers.arun(db, work)
 
     def _transaction(
         self,

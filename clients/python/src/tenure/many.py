@@ -11,11 +11,11 @@ from tenure._internal.call import unpatched
 from tenure._internal.call.steps import Call, Pause, together
 from tenure._internal.lease import joining
 from tenure._internal.lease.acquire import acquire_lease, as_attempt
+from tenure._internal.lease.action import Action, pending_result
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.ending import Cause
 from tenure._internal.lease.hold import Holding
 from tenure._internal.lease.withdrawal import Attempt
-from tenure._internal.receipts.request import Join, open_request
 from tenure._internal.value.interrupts import is_interrupt
 from tenure.answers import Payload, Replay
 from tenure.codec import decode
@@ -30,7 +30,7 @@ from tenure.errors import (
     ResultTooLarge,
     TenureError,
 )
-from tenure.once import Options, Ran, Replayed, Result, begin_action, join_or_block, why
+from tenure.once import Options, Ran, Replayed, Result, why
 
 T = TypeVar("T")
 
@@ -161,9 +161,6 @@ class Many:
         self._entries = entries
         self._options = options
         self._as_one = as_one
-        self._request = open_request()
-        self._join: Join | None = None
-        """Of the action that is running."""
         self._first: dict[str, Entry] = {}
         self._held: list[Entry] = []
         for entry in entries:
@@ -190,6 +187,10 @@ class Many:
             self._manager, command, lease, limits, on_error=on_error, is_bulk=True, codec=codec
         )
         try:
+            name = self._scope, entry.key, entry.fingerprint
+            if (pending := pending_result(self._manager.cluster, *name)) is not None:
+                entry.payload, entry.outcome = pending.payload, self._replayed(pending.payload)
+                return
             answer = yield from as_attempt(Attempt(self._manager, command, limits), call)
         except TenureError as error:
             entry.outcome = _undone(error)
@@ -208,13 +209,11 @@ class Many:
         held = [entry for entry in window if entry.outcome is None]
         if self._as_one:
             if starting := [entry for entry in held if self._may_start(entry)]:
-                self._join = begin_action(self._options, self._request)
                 yield starting
             return
         yielded_at = clock.monotonic()
         for entry in held:
             if self._may_start(entry):
-                self._join = begin_action(self._options, self._request)
                 yield [entry]
             if entry.result is not None and entry is not held[-1]:
                 # The process may die in the next action.
@@ -244,11 +243,11 @@ class Many:
             is_blocker = error is joining.blocker(entry.holding)
             entry.outcome = _undone(error) if is_blocker else Failed(error)
 
-    def returned(self, group: list[Entry], value: Any) -> None:
+    def returned(self, group: list[Entry], value: Any, action: Action) -> None:
         """Notes the result of an action."""
         values = _spread(value, len(group)) if self._as_one else [value]
         for entry in group:
-            blocker = join_or_block(entry.holding, self._options, self._request, self._join)
+            blocker = action.join_or_block(entry.holding)
             if blocker is None:
                 entry.holding.keep()
             else:

@@ -12,15 +12,13 @@ from typing import Any, Callable, Generic, Optional, TypeVar, Union
 from tenure import clock
 from tenure._internal.call.delivery import Limits
 from tenure._internal.call.steps import Call, Pause
-from tenure._internal.lease import joining
 from tenure._internal.lease.acquire import acquire_lease, as_attempt
+from tenure._internal.lease.action import Action, pending_result
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.ending import Cause, Ending, cause_of
 from tenure._internal.lease.hold import Holding
 from tenure._internal.lease.pending import complete_early
 from tenure._internal.lease.withdrawal import Attempt
-from tenure._internal.receipts.drivers import in_django_transaction, warn_in_django_transaction
-from tenure._internal.receipts.request import Join, OpenRequest, open_request
 from tenure._internal.value.frozen import quick_init
 from tenure._internal.value.interrupts import is_interrupt
 from tenure._internal.value.shape import NAME_THE_TYPE
@@ -121,35 +119,6 @@ def _is_unstarted(value: Any) -> bool:
 def why(error: BaseException, holding: Holding) -> Cause:
     """Why the action of a call has ended with this error."""
     return Cause.NOT_BEGUN if isinstance(error, NotBegun) else cause_of(error, holding)
-
-
-def begin_action(options: Options, request: OpenRequest | None) -> Join | None:
-    """Call it right before an action. Returns None unless the action will join a request."""
-    return request.begin_action() if options.join and request is not None else None
-
-
-def join_or_block(
-    holding: Holding, options: Options, request: OpenRequest | None, join: Join | None
-) -> Exception | None:
-    """As :func:`.joining.defer_or_block`, for an action that may have begun in a request."""
-    if join is not None:
-        join(joining.open_ledger(holding))
-    elif options.join is not False and holding.ledger is None:
-        if request is not None:
-            holding.cluster.warn_once(
-                "an action has returned inside a request's transaction. If that rolls back, the "
-                "action's writes are lost and it does not run again. Pass join=True if it writes "
-                "through that transaction, and join=False if its effect is elsewhere"
-            )
-        elif options.join and not in_django_transaction():
-            holding.cluster.warn_once(
-                "an action with join=True has no transaction to join, as in a request without an "
-                "idempotency key, so its result is stored at once. If its writes roll back, it "
-                "does not run again: make them under a receipt, in current_lease().transaction()"
-            )
-        else:
-            warn_in_django_transaction(holding.scope)
-    return joining.defer_or_block(holding)
 
 
 class Result:
@@ -291,8 +260,6 @@ class Run:
         self._name = name
         self._attempt = attempt
         self._options = options
-        self._request = open_request()
-        self._join: Join | None = None
         self._began = clock.monotonic()
         self._followers: dict[Pause, None] = {}
         self.holding: Holding | None = None
@@ -316,6 +283,8 @@ class Run:
             waits_on = isinstance(leader._error, AlreadyInProgress) and self._wait_left() > 0
             if leader._error is not None and not waits_on:
                 raise leader._error
+        if (pending := pending_result(self._manager.cluster, *self._name)) is not None:
+            return self._replayed(pending.payload)
         try:
             answer = yield from self.acquire()
         except TenureError as error:
@@ -329,7 +298,6 @@ class Run:
             answer.time.limit_hold(self._options.max_hold)
         answer.start()
         self._tell()
-        self._join = begin_action(self._options, self._request)
         return answer
 
     def acquire(self) -> Call[Holding | Replay]:
@@ -360,10 +328,10 @@ class Run:
         finally:
             self._waited()
 
-    def record(self, value: object) -> Call[None]:
+    def record(self, value: object, action: Action) -> Call[None]:
         """Records what the action has returned."""
         assert self.holding is not None
-        blocker = join_or_block(self.holding, self._options, self._request, self._join)
+        blocker = action.join_or_block(self.holding)
         if blocker is not None:
             yield from self.holding.end(Cause.CUT_OFF)
             raise blocker

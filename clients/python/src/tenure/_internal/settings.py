@@ -13,6 +13,7 @@ from tenure._internal.call.route import Route
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.deadline import hold_limit
 from tenure._internal.lease.ending import Ending
+from tenure._internal.receipts import visible
 from tenure._internal.value.defaults import (
     DIAL_TIMEOUT,
     LEASE,
@@ -98,6 +99,7 @@ class Settings:
         if tls is None and route.is_encrypted():
             tls, watched_ca = trust(ca)
         self.codec: Codec = Json() if codec is None else codec
+        visible.follow_libraries()
         self._cluster = Cluster(
             route,
             ClusterClock(),

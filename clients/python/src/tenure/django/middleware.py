@@ -25,7 +25,8 @@ from tenure._internal.lease.ending import Cause
 from tenure._internal.lease.hold import Holding
 from tenure._internal.receipts import drivers
 from tenure._internal.receipts.database import run_blocking
-from tenure._internal.receipts.dialects import is_write
+from tenure._internal.receipts.open_transaction import is_own_statement, is_postgresql_error
+from tenure._internal.receipts.statements import WRITES, parse
 from tenure.django import csrf, principals
 from tenure.django.body import read_body
 from tenure.held import current
@@ -41,8 +42,8 @@ SETTING = "TENURE_IDEMPOTENCY"
 class Idempotency:
     """Django middleware that deduplicates POST and PATCH requests by their ``Idempotency-Key``
     header. The view runs in a database transaction that also stores a successful response, so its
-    writes to that database commit at most once. By default, a status of 307, 308, or 400 and above
-    rolls them back. A retry gets the stored response without running the view. By default, a
+    writes to that database commit at most once. A 5xx, or a 4xx other than 401 that asks for a
+    retry, rolls them back. A retry gets the stored response without running the view. By default, a
     request without a key gets 400, and an anonymous one 403. A response that invites a retry, such
     as 5xx, 429, 408 or 401, is not stored, so the retry runs the view again, as it does after a
     crash. Under the manual takeover policy, such a retry may need an operator first.
@@ -80,7 +81,7 @@ class Idempotency:
         if not isinstance(self._client, Client) or self._alias not in connections:
             raise ImproperlyConfigured(f"{SETTING} needs a tenure.Client and an alias of DATABASES")
         self._gate = RequestGuard(self._client, service, options, has_receipt=True)
-        self._backend = Backend(self._drive, self._transact, self._transact, self, schema)
+        self._backend = Backend(self._drive, self._transact, self._transact, self._alias, schema)
         csrf.mark_refusals()
 
     async def _drive(self, call: Any) -> Any:
@@ -156,10 +157,10 @@ class Idempotency:
             reply = view.run(self._get_response, request)
             if csrf.is_refusal(request, view.response):
                 whole.decline(reply)
-            route = f"{request.method} {getattr(request.resolver_match, 'route', '')}"
-            whole.note_use(reply, route, is_used=view.has_written, is_automatic=True)
+            # The writes that remain after the rollback of a savepoint commit with a 4xx.
+            is_rolled_back = view.is_broken or (reply.status < 400 and view.is_rolled_back)
             return whole.result_of(
-                reply, is_rolled_back=view.is_rolled_back, has_raised=view.has_raised
+                reply, view, is_rolled_back=is_rolled_back, has_raised=view.has_raised
             )
 
         lease = Lease(holding, self._client._connections)
@@ -181,6 +182,9 @@ class Idempotency:
 class _View:
     """One run of the rest of the middleware and the view."""
 
+    has_bare_writes = False
+    """Without a key, Django commits each write that the view does not roll back."""
+
     def __init__(self, connection: Any, limit: int) -> None:
         self._connection, self._limit = connection, limit
         self._expects_savepoint = False
@@ -190,7 +194,9 @@ class _View:
         self._writes_before: dict[str, int] = {}
         """By the statement that rolls a savepoint back."""
         self._has_undone_writes = False
-        self.is_rolled_back = self.has_raised = False
+        self.is_rolled_back = self.has_raised = self.has_written = False
+        self.is_broken = False
+        """Whether the request's own transaction can only roll back."""
         self.response: Any = None
 
     def expect_savepoint(self) -> None:
@@ -198,7 +204,7 @@ class _View:
         self._expects_savepoint = self._connection.settings_dict["ATOMIC_REQUESTS"]
 
     @property
-    def has_written(self) -> bool:
+    def has_commits(self) -> bool:
         return self._writes > 0
 
     def run(self, get_response: Callable[[Any], Any], request: Any) -> Reply:
@@ -207,7 +213,7 @@ class _View:
             body = self._gather() if response.streaming else response.content
         # Django REST Framework handles exceptions within the view, and marks the response.
         self.has_raised |= getattr(response, "exception", False) is True
-        self.is_rolled_back |= self._connection.needs_rollback
+        self.is_broken |= self._connection.needs_rollback
         self.is_rolled_back |= self.has_raised and self._has_undone_writes
         cookies = [("set-cookie", cookie.OutputString()) for cookie in response.cookies.values()]
         reply = Reply(response.status_code, [*response.items(), *cookies], body)
@@ -215,7 +221,11 @@ class _View:
         return reply
 
     def _observe(self, execute: Callable[..., Any], sql: Any, *more: Any) -> Any:
-        result, text = execute(sql, *more), str(sql)
+        try:
+            result, text = execute(sql, *more), str(sql)
+        except Exception as error:
+            self.is_broken |= is_postgresql_error(error.__cause__)
+            raise
         if text.startswith("SAVEPOINT "):
             self._writes_before[f"ROLLBACK TO {text}"] = self._writes
             if self._expects_savepoint:
@@ -223,7 +233,9 @@ class _View:
         elif text in self._writes_before:
             self.is_rolled_back |= text == self._rollback
             self._has_undone_writes |= self._writes > self._writes_before[text]
-        self._writes += is_write(text)
+            self._writes, self.is_broken = self._writes_before[text], False
+        elif parse(sql).effect in WRITES and not is_own_statement.get():
+            self._writes, self.has_written = self._writes + 1, True
         return result
 
     def _gather(self) -> bytes:

@@ -128,12 +128,12 @@ class Options:
     queue_timeout: Duration = 30.0
     """How many seconds a request queues because of ``transaction_limit`` before it gets 503.
     Applies only to the Django middleware, or the ASGI middleware with ``receipt``."""
-    rollback_on_error: bool = False
+    rollback_on_error: bool | None = None
     """Whether to roll back and respond with 500 if the handler raises, and an exception handler
-    turns that into a successful response. By default the success is stored with a warning, and the
-    writes commit, except those that :func:`tenure.fastapi.session_dependency` has rolled back.
-    Requires the Django middleware, or the ASGI middleware with ``receipt`` around Starlette or
-    FastAPI."""
+    turns that into a successful response. By default that happens unless the request has written
+    nothing, so a redirect to a login page is still sent. True makes no such exception, and False
+    stores the success and commits the writes. Requires the Django middleware, or the ASGI
+    middleware with ``receipt`` around Starlette or FastAPI."""
     isolation: str | None = None
     """The isolation level of each request's SQL transaction: "read committed", "repeatable read" or
     "serializable". The default is the connection's level. Requires the Django middleware, or the

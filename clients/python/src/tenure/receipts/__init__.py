@@ -65,8 +65,9 @@ def transaction(
     ``db`` is a psycopg 3 or Django connection, a SQLAlchemy Engine, Connection or Session, or an
     :class:`Adapter`. ``body`` gets the connection or session to write through (from an adapter, its
     ``tx``), and must not commit or roll back. If ``body`` raises, nothing is stored. By default,
-    the call joins an open transaction of a Django connection or a Session, which you must then
-    commit. :meth:`tenure.Held.transaction` shares these receipts, and describes the other options.
+    the call joins a transaction that you have begun on a Django connection or a Session, and you
+    must then commit it. :meth:`tenure.Held.transaction` shares these receipts, and describes the
+    other options.
     """
     name = protocol.Name(scope, key_text(key), step)
     protocol.check_name(name, fingerprint)
@@ -104,9 +105,9 @@ async def atransaction(
     ``db`` is an asyncpg Pool or Connection, a psycopg 3 AsyncConnection, a SQLAlchemy AsyncEngine,
     AsyncConnection or AsyncSession, or an :class:`AsyncAdapter`. ``body`` gets the connection or
     session to write through (from an adapter, its ``tx``), and must not commit or roll back. If
-    ``body`` raises, nothing is stored. By default, the call joins an open transaction of an
-    AsyncSession, which you must then commit. :meth:`tenure.Held.transaction` describes the other
-    options.
+    ``body`` raises, nothing is stored. By default, the call joins a transaction that you have begun
+    on an AsyncSession, and you must then commit it. :meth:`tenure.Held.transaction` describes the
+    other options.
     """
     name = protocol.Name(scope, key_text(key), step)
     protocol.check_name(name, fingerprint)

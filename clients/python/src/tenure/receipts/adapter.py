@@ -7,6 +7,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Sequence
 from typing import Any, Callable, TypeVar, Union
 
+from tenure._internal.receipts.open_transaction import OpenTransaction
+
 T = TypeVar("T")
 
 Rows = Union[Sequence[Any], int]
@@ -59,6 +61,14 @@ class _Common:
     def _takes_isolation(self, level: str) -> bool:
         """Called with the option ``isolation``. Returns whether to apply it."""
         return True
+
+    def _follow(self, tx: Any) -> OpenTransaction | None:
+        """Reports the statements of a new transaction from now on, if the library allows that."""
+        return None
+
+    def _may_never_commit(self) -> bool:
+        """Whether a transaction is open that the application may not know of."""
+        return False
 
     def _read_only_advice(self) -> str | None:
         """Why a claim may have reached a read-only database, if the library can be the cause."""

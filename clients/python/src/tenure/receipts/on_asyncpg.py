@@ -11,7 +11,8 @@ from asyncpg.prepared_stmt import PreparedStatement
 
 from tenure._internal.receipts.database import already_in_transaction
 from tenure._internal.receipts.lifetime import Lifetime
-from tenure._internal.receipts.request import note_savepoint
+from tenure._internal.receipts.open_transaction import OpenTransaction
+from tenure._internal.receipts.statements import WRITE, parse
 from tenure.receipts.adapter import AsyncAdapter, Rows, T
 
 
@@ -21,6 +22,10 @@ class Asyncpg(AsyncAdapter):
 
     def __init__(self, connection: Any, is_owned: bool = False) -> None:
         self._connection, self._is_owned = connection, is_owned
+        self._seen = OpenTransaction(is_blind=not is_owned)
+
+    def _follow(self, tx: Any) -> OpenTransaction:
+        return self._seen
 
     async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
         if self._connection.is_in_transaction():
@@ -33,7 +38,8 @@ class Asyncpg(AsyncAdapter):
 
     async def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
         self._lifetime = lifetime = Lifetime()
-        return await lifetime.run(body, _Connection(tx, lifetime) if self._is_owned else tx)
+        handle = _Connection(tx, lifetime, self._seen) if self._is_owned else tx
+        return await lifetime.run(body, handle)
 
     async def query(self, tx: Any, sql: str, values: Sequence[Any]) -> Rows:
         rows: Rows = await tx.fetch(sql, *values)
@@ -43,22 +49,39 @@ class Asyncpg(AsyncAdapter):
 class _Guarded:
     """Forwards everything to its target, and runs the target's queries within a lifetime."""
 
-    def __init__(self, target: Any, lifetime: Lifetime) -> None:
-        self._guarded = target, lifetime
+    def __init__(self, target: Any, lifetime: Lifetime, seen: OpenTransaction) -> None:
+        self._guarded = target, lifetime, seen
 
     def __getattribute__(self, name: str) -> Any:
-        target, lifetime = object.__getattribute__(self, "_guarded")
+        target, lifetime, seen = object.__getattribute__(self, "_guarded")
         found = getattr(target, name)
         if name == "transaction":
-            return lambda **options: _Savepoint(found(**options), self)
+            return lambda **options: _Savepoint(found(**options), seen)
+
+        def note(*args: Any, **kwargs: Any) -> None:
+            if name in ("copy_to_table", "copy_records_to_table"):
+                seen.note(WRITE)
+            elif name.startswith(("execute", "fetch", "cursor", "copy_from_query")):
+                is_prepared = isinstance(target, PreparedStatement)
+                given = [*args[:1], kwargs.get("query") or kwargs.get("command")]
+                seen.note(parse(target.get_query() if is_prepared else given[0]))
+
+        def cursor(*args: Any, **kwargs: Any) -> Any:
+            note(*args, **kwargs)
+            return found(*args, **kwargs)
+
+        if name == "cursor":
+            return cursor
         # A pool's proxy wraps the coroutine functions in plain ones.
         if not (inspect.ismethod(found) and inspect.iscoroutinefunction(inspect.unwrap(found))):
             return found
 
         async def query(*args: Any, **kwargs: Any) -> Any:
             with lifetime:
+                note(*args, **kwargs)
                 result = await found(*args, **kwargs)
-            return _Guarded(result, lifetime) if isinstance(result, PreparedStatement) else result
+            is_prepared = isinstance(result, PreparedStatement)
+            return _Guarded(result, lifetime, seen) if is_prepared else result
 
         return query
 
@@ -67,29 +90,37 @@ class _Guarded:
 
 
 class _Savepoint:
-    """A body's nested transaction, which reports its rollback."""
+    """A body's nested transaction, which reports its end."""
 
-    def __init__(self, transaction: Any, connection: object) -> None:
-        self._transaction, self._handle = transaction, connection
+    def __init__(self, transaction: Any, seen: OpenTransaction) -> None:
+        self._transaction, self._seen, self._name = transaction, seen, f"asyncpg {id(self)}"
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transaction, name)
 
+    def _end(self, *, is_kept: bool) -> None:
+        if not is_kept:
+            self._seen.roll_back_to(self._name)
+        self._seen.release(self._name)
+
     async def start(self) -> None:
         await self._transaction.start()
-        self._rolled_back = note_savepoint(self._handle)
+        self._seen.savepoint(self._name, is_commit=True)
+
+    async def commit(self) -> None:
+        await self._transaction.commit()
+        self._end(is_kept=True)
 
     async def rollback(self) -> None:
         await self._transaction.rollback()
-        self._rolled_back()
+        self._end(is_kept=False)
 
     async def __aenter__(self) -> None:
         await self._transaction.__aenter__()
-        self._rolled_back = note_savepoint(self._handle)
+        self._seen.savepoint(self._name, is_commit=True)
 
     async def __aexit__(self, *raised: object) -> None:
-        if raised[0] is not None:
-            self._rolled_back()
+        self._end(is_kept=raised[0] is None)
         await self._transaction.__aexit__(*raised)
 
 

@@ -17,7 +17,9 @@ from tenure._internal.receipts.database import (
     already_in_transaction,
     warn_of_other_database,
 )
-from tenure._internal.receipts.dialects import is_write
+from tenure._internal.receipts.django_transactions import is_open, transaction_of
+from tenure._internal.receipts.open_transaction import OpenTransaction
+from tenure._internal.receipts.statements import is_write
 from tenure.receipts.adapter import Adapter, CommitHook, Rows, T
 
 _HOOKS = "_tenure_hooks"
@@ -72,11 +74,15 @@ class Django(Adapter):
         return value
 
     def in_transaction(self) -> bool:
-        return _is_open(self._connection)
+        return is_open(self._connection)
+
+    def _follow(self, tx: Any) -> OpenTransaction:
+        # In a TestCase, no write keeps a lock or a result waiting.
+        return transaction_of(self._connection) or OpenTransaction()
 
     def _takes_isolation(self, level: str) -> bool:
         # The transaction around a TestCase has begun already, and nothing runs concurrently.
-        return _is_open(self._connection)
+        return is_open(self._connection)
 
     def watch(self, hook: CommitHook) -> None:
         # Django has no hook for a rollback, but it drops this one, also when the connection closes.
@@ -92,13 +98,7 @@ def _end_request(**_: object) -> None:
             hook.rolled_back()
 
 
-def _is_open(connection: Any) -> bool:
-    """The transaction around a ``TestCase`` never commits, so it does not count."""
-    blocks = connection.atomic_blocks
-    return bool(blocks) and not getattr(blocks[0], "_from_testcase", False)
-
-
 def has_open_transaction() -> bool:
     if django.VERSION < (4, 2) or not settings.configured:
         return False
-    return any(map(_is_open, connections.all(initialized_only=True)))
+    return any(map(is_open, connections.all(initialized_only=True)))

@@ -13,7 +13,8 @@ from psycopg.rows import tuple_row
 
 from tenure._internal.receipts.database import already_in_transaction
 from tenure._internal.receipts.lifetime import Lifetime, unawaited_failure
-from tenure._internal.receipts.request import note_savepoint
+from tenure._internal.receipts.open_transaction import OpenTransaction
+from tenure._internal.receipts.statements import parse
 from tenure.receipts.adapter import Adapter, AsyncAdapter, Rows, T
 
 
@@ -50,6 +51,10 @@ class AsyncPsycopg(AsyncAdapter):
     def __init__(self, connection: psycopg.AsyncConnection[Any], is_owned: bool = False) -> None:
         _require_idle(connection)
         self._connection, self._is_owned = connection, is_owned
+        self._seen = OpenTransaction(is_blind=not is_owned)
+
+    def _follow(self, tx: Any) -> OpenTransaction:
+        return self._seen
 
     async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
         connection = self._connection
@@ -67,10 +72,12 @@ class AsyncPsycopg(AsyncAdapter):
     async def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
         self._lifetime = lifetime = Lifetime()
         return await lifetime.run(
-            body, _guarded(tx.__class__)(tx, lifetime) if self._is_owned else tx
+            body, _guarded(tx.__class__)(tx, lifetime, self._seen) if self._is_owned else tx
         )
 
     async def query(self, tx: Any, sql: str, values: Sequence[Any]) -> Rows:
+        # A nested receipt sends its savepoints this way.
+        self._seen.note(parse(sql))
         async with psycopg.AsyncCursor(tx, row_factory=tuple_row) as cursor:
             await cursor.execute(sql, values)
             return await cursor.fetchall() if cursor.description else []
@@ -81,10 +88,20 @@ def _guarded(base: Any) -> Any:
     class Guarded(base):  # type: ignore[misc]
         """Shares the state of a connection, which a pool hands to its next user unchanged."""
 
-        __slots__ = ("_lifetime",)
+        __slots__ = ("_lifetime", "_seen")
 
-        def __init__(self, connection: Any, lifetime: Lifetime) -> None:
+        def __init__(self, connection: Any, lifetime: Lifetime, seen: OpenTransaction) -> None:
             self.__dict__, self._lifetime = vars(connection), lifetime  # type: ignore[misc]
+            self._seen = seen
+
+        @property
+        def cursor_factory(self) -> Any:
+            return _reporting(vars(self)["cursor_factory"])
+
+        @cursor_factory.setter
+        def cursor_factory(self, factory: Any) -> None:
+            shared: Any = vars(self)
+            shared["cursor_factory"] = factory
 
         def __del__(self) -> None:
             """The connection stays open."""
@@ -92,13 +109,15 @@ def _guarded(base: Any) -> Any:
         @contextlib.asynccontextmanager
         async def transaction(self, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
             async with super().transaction(*args, **kwargs) as savepoint:
-                rolled_back, is_kept = note_savepoint(self), False
+                name, is_kept = f"psycopg {id(savepoint)}", False
+                self._seen.savepoint(name, is_commit=True)
                 try:
                     yield savepoint
                     is_kept = not savepoint.force_rollback
                 finally:
                     if not is_kept:
-                        rolled_back()
+                        self._seen.roll_back_to(name)
+                    self._seen.release(name)
 
         @property
         def lock(self) -> _Lock:
@@ -106,6 +125,31 @@ def _guarded(base: Any) -> Any:
             return _Lock(vars(self)["lock"], self._lifetime)
 
     return Guarded
+
+
+@functools.cache
+def _reporting(base: Any) -> Any:
+    class Reporting(base):  # type: ignore[misc]
+        """A cursor that reports its statements to the transaction of its guarded connection."""
+
+        def execute(self, query: Any, *args: Any, **kwargs: Any) -> Any:
+            return super().execute(self._note(query), *args, **kwargs)
+
+        def executemany(self, query: Any, *args: Any, **kwargs: Any) -> Any:
+            return super().executemany(self._note(query), *args, **kwargs)
+
+        def stream(self, query: Any, *args: Any, **kwargs: Any) -> Any:
+            return super().stream(self._note(query), *args, **kwargs)
+
+        def copy(self, statement: Any, *args: Any, **kwargs: Any) -> Any:
+            return super().copy(self._note(statement), *args, **kwargs)
+
+        def _note(self, query: Any) -> Any:
+            if (seen := getattr(self.connection, "_seen", None)) is not None:
+                seen.note(parse(query))
+            return query
+
+    return Reporting
 
 
 class _Lock:

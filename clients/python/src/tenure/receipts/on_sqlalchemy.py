@@ -13,6 +13,7 @@ from sqlalchemy.orm import (
     ORMExecuteState,
     Session,
     SessionTransaction,
+    SessionTransactionOrigin,
     object_mapper,
     scoped_session,
 )
@@ -21,14 +22,20 @@ from sqlalchemy.util import await_only
 from tenure._internal.receipts.database import (
     Database,
     already_in_transaction,
-    log,
     run_blocking,
     warn_of_other_database,
 )
 from tenure._internal.receipts.dialects import Fault
-from tenure._internal.receipts.isolation import is_higher
+from tenure._internal.receipts.levels import require_level
 from tenure._internal.receipts.lifetime import Lifetime, after_response, current_task
-from tenure._internal.receipts.request import note_savepoint, open_request
+from tenure._internal.receipts.open_transaction import OpenTransaction
+from tenure._internal.receipts.request import open_request
+from tenure._internal.receipts.sqlalchemy_transactions import (
+    follow,
+    followed,
+    is_autocommit,
+    transaction_of,
+)
 from tenure.errors import InvalidArgument, ReceiptError
 from tenure.receipts.adapter import Adapter, CommitHook, Rows, T
 from tenure.receipts.sqlalchemy_2 import Connection, Engine
@@ -145,9 +152,10 @@ class SQLAlchemyConnection(_SQLAlchemy):
             ensure_transaction(self._connection)
             return self._call(fn, self._connection)
 
+    def _follow(self, tx: Any) -> OpenTransaction:
+        return follow(tx, OpenTransaction())
+
     def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
-        if self._is_owned:
-            watch_savepoints(tx, self._facade)
         if "commit" in vars(tx):
             return super().run_body(tx, body)
         tx.commit = refuse_commit
@@ -159,13 +167,6 @@ class SQLAlchemyConnection(_SQLAlchemy):
 
 def refuse_commit() -> None:
     raise ReceiptError("a body must not commit: its receipt has no result yet")
-
-
-def watch_savepoints(connection: Connection, facade: object) -> None:
-    rollbacks: list[Callable[[], None]] = []
-    event.listen(connection, "savepoint", lambda *_: rollbacks.append(note_savepoint(facade)))
-    event.listen(connection, "release_savepoint", lambda *_: rollbacks and rollbacks.pop())
-    event.listen(connection, "rollback_savepoint", lambda *_: rollbacks and rollbacks.pop()())
 
 
 class SQLAlchemySession(_SQLAlchemy):
@@ -201,6 +202,15 @@ class SQLAlchemySession(_SQLAlchemy):
             if Database(self).fault(error) is Fault.NO_SAVEPOINT:
                 self._events.lost = session.get_transaction()
             raise
+
+    def _follow(self, tx: Any) -> OpenTransaction:
+        return transaction_of(tx.connection()) or follow(tx.connection(), OpenTransaction())
+
+    def _may_never_commit(self) -> bool:
+        begun = self._session.get_transaction()
+        is_implicit = begun is not None and begun.origin is SessionTransactionOrigin.AUTOBEGIN
+        is_in_body = bool(self._events.in_body)
+        return is_implicit and not is_in_body and followed(self._session).needs_commit
 
     def _read_only_advice(self) -> str | None:
         if type(self._session).get_bind is Session.get_bind:
@@ -246,7 +256,7 @@ def checking_isolation(session: Session, isolation: str | None) -> Iterator[None
         arguments = dict(bind_arguments or {})
         if "isolation_level" in options and session.get_bind(**arguments) is session.get_bind():
             actual = isolation or connect().get_isolation_level()
-            require_level(options.pop("isolation_level"), actual, is_chosen=isolation is not None)
+            require_level(options.pop("isolation_level"), actual)
         return connect(bind_arguments, options or None)
 
     is_outermost = vars(session).setdefault("connection", connection) is connection
@@ -255,17 +265,6 @@ def checking_isolation(session: Session, isolation: str | None) -> Iterator[None
     finally:
         if is_outermost:
             del vars(session)["connection"]
-
-
-def require_level(wanted: str, actual: str, *, is_chosen: bool) -> None:
-    if is_higher(wanted, actual):
-        message = (
-            f"a body asks for {wanted}, but its receipt's transaction runs at {actual}: "
-            f'set the option isolation="{wanted.lower()}"'
-        )
-        if is_chosen:
-            raise InvalidArgument(message, "isolation")
-        log.error("%s", message)
 
 
 class _Events:
@@ -329,8 +328,7 @@ def _innermost(session: Session) -> SessionTransaction | None:
 def ensure_transaction(connection: Connection) -> None:
     """SQLAlchemy's ``begin`` sends nothing, and relies on the driver."""
     driver: Any = connection.connection.driver_connection
-    autocommit = getattr(connection.connection.dbapi_connection, "autocommit", None)
-    if autocommit is True or (hasattr(driver, "get_autocommit") and driver.get_autocommit()):
+    if is_autocommit(connection):
         raise InvalidArgument("a receipt needs a transaction: turn AUTOCOMMIT off", "db")
     # sqlite3 does not begin before a SAVEPOINT, whose release would then commit.
     if connection.dialect.name == "sqlite" and not driver.in_transaction:

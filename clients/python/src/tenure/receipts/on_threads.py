@@ -18,11 +18,12 @@ from sqlalchemy import event
 from sqlalchemy.orm import Session
 
 from tenure._internal.receipts.database import already_in_transaction, warn_of_other_database
-from tenure._internal.receipts.dialects import is_write
 from tenure._internal.receipts.lifetime import after_response, current_task
+from tenure._internal.receipts.open_transaction import OpenTransaction
 from tenure._internal.receipts.request import OpenRequest, handling
+from tenure._internal.receipts.sqlalchemy_transactions import follow, followed
+from tenure._internal.receipts.statements import is_write
 from tenure._internal.receipts.uncommitted import Uncommitted
-from tenure._internal.receipts.unflushed import Unflushed
 from tenure.errors import ReceiptError
 from tenure.receipts import on_sqlalchemy
 from tenure.receipts.adapter import AsyncAdapter, Rows, T, awaited
@@ -45,13 +46,16 @@ class InThread(AsyncAdapter):
         self._sessions: list[Session] = []
         self._uncommitted: dict[Session, Uncommitted] = {}
         """Of the sessions in which only the handler's own commits count."""
-        self._unflushed: Unflushed | None = None
+        self._seen = OpenTransaction()
         self._has_ended = self._has_committed = False
         self._isolation: str | None = None
 
     def _takes_isolation(self, level: str) -> bool:
         self._isolation = level
         return True
+
+    def _follow(self, tx: Any) -> OpenTransaction:
+        return follow(self._connection, self._seen)
 
     def escape(self, name: str) -> str:
         return name.replace(":", "\\:")
@@ -98,20 +102,21 @@ class InThread(AsyncAdapter):
         handle = self._db if isinstance(self._db, Session) else tx
         self.handles.append(tx)
         if (request := handling.get()) is not None:
-            self._unflushed = Unflushed(request, tx)
             event.listen(tx, "before_cursor_execute", functools.partial(_check_thread, request))
             if isinstance(handle, Session):
                 request.clean_ups.append(functools.partial(_close, handle))
         if isinstance(handle, Session):
             self.join(handle)
-        on_sqlalchemy.watch_savepoints(tx, handle)
         tx.commit = on_sqlalchemy.refuse_commit
         value = await awaited(body(handle))
-        for session in reversed(self._uncommitted):
+        discarded = list(self._uncommitted)
+        if request is not None and request.keeps_only_commits:
+            discarded = self._sessions
+        for session in reversed(discarded):
             await self._call(self.protect_commits, session)
             await self._call(session.rollback)
         for session in self._sessions:
-            if session not in self._uncommitted:
+            if session not in discarded:
                 await self._call(session.commit)
         return value
 
@@ -151,8 +156,8 @@ class InThread(AsyncAdapter):
         vars(session).update(get_bind=bound, join_transaction_mode="create_savepoint")
         self._opened.enter_context(on_sqlalchemy.checking_isolation(session, self._isolation))
         event.listen(session, "after_commit", self._note_commit)
-        if self._unflushed is not None:
-            self._unflushed.watch(session)
+        followed(session).share(self._seen)
+        followed(session).needs_commit = False
         self._sessions.append(session)
         self.handles.append(session)
         return True

@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar, overload
 
 from tenure._internal.call import operations
+from tenure._internal.lease.action import Action
 from tenure._internal.lease.ending import Ending
 from tenure._internal.lease.withdrawal import or_withdraw
 from tenure._internal.lock.waiter import HolderWatch, Locking
@@ -429,6 +430,13 @@ class AsyncClient(Settings):
         the lock counts as lost and its heartbeats stop, even if the block is still running. When
         the lock is lost, the asyncio client cancels the block. A thread is not interrupted.
 
+        If the block wrote in a SQL transaction that is still open (one of Django, of a SQLAlchemy
+        session, or of a receipt), the lock is held until that transaction ends. Until then, a later
+        block in the same transaction can enter it again. In a transaction that has written or holds
+        a lock, a wait without ``timeout`` raises :class:`LockWaitExceeded` after one ``lease``. On
+        MySQL at repeatable read, a write after a read from a snapshot that is older than the lock
+        raises :class:`StaleSnapshot`.
+
         A ``limit`` from 2 to 256 makes the lock a semaphore with that many holders. ``lease`` is
         how long a crashed holder blocks the lock (30 seconds by default). ``holder`` is the display
         name that :meth:`holders` reports, by default the client's.
@@ -565,10 +573,12 @@ class AsyncClient(Settings):
           the asyncio client cancels ``fn`` then, or if the lease is lost earlier. A thread is not
           interrupted. A late result is still stored, unless the record was taken over or no longer
           exists.
-        - ``join``: for a call inside an HTTP request that a middleware runs in a SQL transaction.
-          True stores the result only after that transaction commits, and False stores it at once.
-          The default stores it at once, and logs a warning. So does True where there is no such
-          transaction, as in a request without a key.
+        - ``join``: whether the result waits for the caller's open SQL transaction: one of Django,
+          of a SQLAlchemy session, or of a receipt. By default it waits if ``fn`` wrote through that
+          transaction. The result is then stored after the commit, and after a rollback the next
+          call runs ``fn`` again, with ``may_have_run``. Meanwhile, a second call in the same
+          transaction gets the pending result. True waits even if ``fn`` wrote nothing, and False
+          stores the result at once.
         - ``return_early``: returns before the result is stored, which saves the latency of one
           commit. A crash can then repeat an action whose caller saw success, and other clients can
           briefly see it in progress. A later failure is logged, and counted in
@@ -623,8 +633,9 @@ class AsyncClient(Settings):
                 watch.acquired(holding)
                 if isinstance(holding, Replayed):
                     return holding
+                writes = Action((holding,), options.join)
                 try:
-                    value = await act((AsyncLease(holding, self._connections),), fn)
+                    value = await act((AsyncLease(holding, self._connections),), fn, writes)
                     refuse_unstarted(value)
                 except GeneratorExit:
                     raise
@@ -633,7 +644,7 @@ class AsyncClient(Settings):
                     await connections.drive(holding.end(why(error, holding)))
                     raise
                 watch.acted("ran")
-                await connections.drive(run.record(value))
+                await connections.drive(run.record(value, writes))
                 return Ran(value)
             finally:
                 run.close()
@@ -684,16 +695,17 @@ class AsyncClient(Settings):
                     holding = await drive(call.acquire(watch))
                     if holding is None:
                         return DUPLICATE
+                    writes = Action((holding,), None)
                     try:
                         leases = (AsyncLease(holding, self._connections),)
-                        refuse_unstarted(await act(leases, action))
+                        refuse_unstarted(await act(leases, action, writes))
                     except GeneratorExit:
                         raise
                     except BaseException as error:
                         if not await drive(call.retries_after(error)):
                             raise
                     else:
-                        return await drive(call.record())
+                        return await drive(call.record(writes))
                 finally:
                     call.end_run()
 
@@ -788,13 +800,14 @@ class AsyncClient(Settings):
                 for group in many.groups(window):
                     leases = tuple(AsyncLease(one.holding, self._connections) for one in group)
                     given = [one.item for one in group] if together else group[0].item
+                    writes = Action([one.holding for one in group], join)
                     try:
-                        value = await act(leases, functools.partial(action, given))
+                        value = await act(leases, functools.partial(action, given), writes)
                         refuse_unstarted(value)
                     except BaseException as error:  # noqa: BLE001 - it is an outcome, or raised again
                         many.failed(group, error)
                     else:
-                        many.returned(group, value)
+                        many.returned(group, value, writes)
                 await connections.drive(many.conclude())
         finally:
             many.close()

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, cast
 from tenure._internal.call.steps import Call, T
 from tenure._internal.call.task_connections import Connections
 from tenure._internal.lease import blocks
+from tenure._internal.lease.action import Action
 from tenure._internal.lease.deadline import LeaseDeadline
 from tenure._internal.lease.ending import Ending, cause_of
 from tenure._internal.lease.hold import Holding
@@ -201,19 +202,19 @@ class Entering:
         await self._lease.__aexit__(*raised)
 
 
-async def act(leases: tuple[Held, ...], action: Callable[[], Any]) -> Any:
+async def act(leases: tuple[Held, ...], action: Callable[[], Any], writes: Action) -> Any:
     """Runs an action under its leases. A plain function has run when it returns."""
     outer = current.set(leases)
     enclosing = blocks.enter(leases[0]._holding)
     try:
-        value = action()
-        if not inspect.isawaitable(value):
-            return value
-        lease = leases[0]._holding.time
-        if lease.hold_until == math.inf:
-            return await value
-        with CancelOnLoss(lease):
-            return await value
+        with writes:
+            value, lease = action(), leases[0]._holding.time
+            if inspect.isawaitable(value):
+                is_limited = lease.hold_until < math.inf
+                with CancelOnLoss(lease) if is_limited else contextlib.nullcontext():
+                    value = await value
+            await writes.aflush()
+        return value
     finally:
         # A coroutine that is being destroyed runs in another context.
         try:

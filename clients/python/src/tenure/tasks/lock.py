@@ -34,9 +34,21 @@ async def locked(
     with locking.manager.cluster.watch("lock", locking.scope, locking.key) as watch:
         with contextlib.closing(LockCall(locking)) as call:
             holding = await connections().drive(call.acquire())
-            async with AsyncLease(holding, connections) as lease:
+            lease = await AsyncLease(holding, connections).__aenter__()
+            try:
+                call.begin_block()
                 watch.acquired(holding)
                 with CancelOnLoss(holding.time):
                     yield AsyncLock(lease, locking.key)
+                for session in call.sessions_to_flush():
+                    await session.aflush()
                 watch.acted("ran")
+            except BaseException as error:
+                if not call.keep_for_transaction(error):
+                    await lease.__aexit__(None, error, None)
+                raise
+            if call.keep_for_transaction(None):
+                lease.check()
+            else:
+                await lease.__aexit__(None, None, None)
         raise_if_lost(holding)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Callable, cast
 from tenure import clock
 from tenure._internal.call.thread_connections import Connections
 from tenure._internal.lease import blocks
+from tenure._internal.lease.action import Action
 from tenure._internal.lease.deadline import LeaseDeadline
 from tenure._internal.lease.ending import Cause, cause_of
 from tenure._internal.lease.hold import Holding
@@ -123,12 +124,15 @@ class Lease(Held, SignalSafe):
         self._connections().drive(self._holding.end(cause_of(error)))
 
 
-def act(leases: tuple[Held, ...], action: Callable[[], Any]) -> Any:
+def act(leases: tuple[Held, ...], action: Callable[[], Any], writes: Action) -> Any:
     """Runs an action under its leases."""
     outer = current.set(leases)
     enclosing = blocks.enter(leases[0]._holding)
     try:
-        return action()
+        with writes:
+            value = action()
+            writes.flush()
+        return value
     finally:
         current.reset(outer)
         blocks.around.reset(enclosing)

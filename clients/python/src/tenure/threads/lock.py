@@ -12,6 +12,7 @@ from tenure._internal.call.thread_connections import Connections
 from tenure._internal.call.trace import UNWATCHED
 from tenure._internal.lease.signals import SignalSafe
 from tenure._internal.lock.waiter import HeldLock, LockCall, Locking, raise_if_lost
+from tenure._internal.receipts.lifetime import current_task
 from tenure.once import refuse_unstarted
 from tenure.threads.lease import Lease, Lost
 
@@ -52,9 +53,11 @@ class Locked(SignalSafe, contextlib.AbstractContextManager[Lock]):
             # An ExitStack holds this object instead of its bound method.
             call = self._call
             call.on_drop = weakref.ref(self, lambda _: call.close())
-            holding = self._connections().drive(self._call.acquire())
+            acquiring = call.acquire(blocks_event_loop=current_task() is not None)
+            holding = self._connections().drive(acquiring)
             self._lease = Lease(holding, self._connections)
             self._lease._enter()
+            call.begin_block()
             self._traced.acquired(holding)
             return Lock(self._lease, locking.key)
         except BaseException as error:
@@ -65,10 +68,22 @@ class Locked(SignalSafe, contextlib.AbstractContextManager[Lock]):
     def _exit(self, error: BaseException | None) -> None:
         with self._traced as watch:
             watch.acted("ran" if error is None else "failed")
+            try:
+                for session in self._call.sessions_to_flush() if error is None else ():
+                    session.flush()
+            except BaseException as refusal:
+                self._end(refusal)
+                raise
+            self._end(error)
+            watch.end(error)
+
+    def _end(self, error: BaseException | None) -> None:
+        if not self._call.keep_for_transaction(error):
             self._lease._exit(error)
             if error is None:
                 raise_if_lost(self._lease._holding)
-            watch.end(error)
+        elif error is None:
+            self._lease.check()
 
     def _rescue(self) -> None:
         self._call.close()

@@ -29,7 +29,8 @@ from tenure._internal.lease import joining
 from tenure._internal.lease.ending import Cause, cause_of
 from tenure._internal.lease.hold import Holding
 from tenure._internal.lease.pending import complete_early
-from tenure._internal.receipts.isolation import checked_level
+from tenure._internal.receipts import visible
+from tenure._internal.receipts.levels import checked_level
 from tenure._internal.settings import Given, Settings
 from tenure._internal.value.interrupts import is_interrupt
 from tenure.answers import Absent, Payload, RecordComplete, Replay
@@ -85,6 +86,7 @@ class RequestGuard:
             if getattr(options, name) not in (None, False) and not has_receipt:
                 raise InvalidArgument("needs whole-request receipts", name)
         checked_level(options.isolation)
+        visible.follow_libraries()
         self.breaker: Breaker | None = None
         if options.fallback not in (None, False):
             self.breaker = Breaker(client._keeper, service, options.fallback)
@@ -348,7 +350,11 @@ class RequestGuard:
         """
         if holding.is_response_broken:
             return (yield from self.fail(holding, None, has_head=True)) or []
-        if (blocker := joining.defer_or_block(holding)) is not None:
+        blocker, ledger = joining.defer_or_block(holding), holding.ledger
+        # A receipt that has failed without an effect is an ordinary error of the handler.
+        is_error = reply.status >= 500 and ledger is not None and not ledger.may_have_effect()
+        may_store &= blocker is None
+        if blocker is not None and not is_error:
             yield from self.end(holding, Cause.CUT_OFF)
             problem = _receipt_problem(blocker)
             if problem is None and reply.status < 400:

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from dataclasses import dataclass
-from typing import Any, Callable, NoReturn
+from functools import partial
+from typing import Any, Callable, NoReturn, Protocol
 
 from tenure._internal.call.cut_off import is_cut_off
 from tenure._internal.call.fifo import Turn
@@ -37,11 +38,15 @@ from tenure.errors import AlreadyInProgress, FingerprintMismatch, InvalidArgumen
 from tenure.idempotency.stored import Reply
 
 _ROLLED_BACK = "it reported success after a rollback of its work"
-_COMMITTED = "so the writes before the error are committed. Set rollback_on_error to roll them back"
-_PARTLY_COMMITTED = (
-    "which is stored as a success, although the session has rolled back all that the handler had "
-    "not committed itself. Set rollback_on_error to roll back everything and respond with 500"
+_REDIRECTED = (
+    "it wrote, and then responded with 307 or 308, which asks for the request again: redirect "
+    "with 303 instead"
 )
+_MIXED = (
+    "it responded with a 4xx after its own commit, which cannot be kept apart from writes that "
+    "must roll back: make all of its writes in its own transactions, or call keep_writes()"
+)
+_FAILED = "it responded with a 4xx after a database error, which has undone its earlier writes"
 _NOT_KEPT = {
     "body-too-large": "its response body is over the response limit",
     "fields-too-large": "its response headers are too large to store",
@@ -60,6 +65,22 @@ class _RollBack(Exception):
         self.reply, self.payload, self.cause, self.has_begun = reply, payload, cause, has_begun
 
 
+class Writes(Protocol):
+    """What a handler has written in its request's transaction."""
+
+    @property
+    def has_written(self) -> bool:
+        """Also true if the writes were rolled back."""
+
+    @property
+    def has_commits(self) -> bool:
+        """Whether there are writes that would have committed without a key."""
+
+    @property
+    def has_bare_writes(self) -> bool:
+        """Whether there are other writes."""
+
+
 @dataclass
 class Backend:
     """How a middleware reaches the cluster and the database. With threads, nothing suspends."""
@@ -69,7 +90,7 @@ class Backend:
     peek: Callable[[Work[Any], float], Awaitable[Any]]
     """As ``transact``, within a time limit if the library allows that."""
     source: object
-    """Where the connections come from. Requests queue by its pool."""
+    """Where the connections come from, or the alias of a Django database. Requests queue by it."""
     schema: str | None
 
 
@@ -89,6 +110,8 @@ class WholeRequest:
         self._name = Name(scope, key, REQUEST_STEP)
         self._accept_encoding = accept_encoding
         self._clean_ups: list[Callable[[], Awaitable[None]]] = []
+        self._last_check: Callable[[], object] = bool
+        """Raises :class:`_RollBack`, once the handler's sessions have sent their last writes."""
 
     async def admit(self, *, is_second_try: bool = False) -> Holding | Reply:
         """As :meth:`RequestGuard.admit`. With a fallback, a finished receipt overrides a 409 or
@@ -133,18 +156,13 @@ class WholeRequest:
             breaker.places.free(name[:2])
         return found
 
-    def note_use(self, reply: Reply, route: str, *, is_used: bool, is_automatic: bool) -> None:
-        """Warns where a request does not do what it would without a receipt. ``is_automatic``
-        means that handlers join the transaction by themselves."""
-        guard, status = self._guard, reply.status
-        if is_used and status in (307, 308):
-            guard.warn_once(
-                ("redirect", route),
-                f"{route!r} responded with {status}, which asks for the request again, so the "
-                "handler's writes were rolled back. Redirect with 303 to keep them",
-            )
-        is_success = status < 400 and retry_cause(reply) is None
-        if is_success and not (is_used or is_automatic) and guard.options.warn_unused_receipt:
+    def note_use(self, reply: Reply, route: str, *, is_used: bool) -> None:
+        """Notes whether the handler has asked for the request's transaction."""
+        guard, transaction = self._guard, self._request.transaction
+        if is_used and transaction.is_blind:
+            transaction.note_write()
+        is_success = reply.status < 400 and retry_cause(reply) is None
+        if is_success and not is_used and guard.options.warn_unused_receipt:
             guard.warn_once(
                 ("unused", route),
                 f"{route!r} succeeded without using the request's transaction, so its receipt "
@@ -170,21 +188,32 @@ class WholeRequest:
         raise _RollBack(reply, has_begun=False)
 
     def result_of(
-        self, reply: Reply, *, is_rolled_back: bool = False, has_raised: bool = False
+        self,
+        reply: Reply,
+        writes: Writes | None = None,
+        *,
+        is_rolled_back: bool = False,
+        has_raised: bool = False,
     ) -> Payload | None:
         """The receipt for the handler's response, or None if its work commits without one. Raises
         if its work must not commit. ``has_raised`` means that it raised an exception."""
-        self._reply = reply
+        self._reply, request = reply, self._request
+        written = writes or request.transaction
         blocker = self._ledger.blocker(ignoring=REQUEST_STEP)
         if self._holding.is_response_broken or isinstance(
             blocker, (AlreadyInProgress, FingerprintMismatch)
         ):
             raise _RollBack(reply)
+        if request.escape is not None and reply.status < 500:
+            raise _RollBack(reply, cause=str(request.escape))
         payload = self._guard.payload(self._holding, reply)
         is_intact = not is_rolled_back and blocker is None
-        if self._request.keeps_writes and 400 <= reply.status < 500 and is_intact:
+        if 400 <= reply.status < 500:
+            return self._refusal(reply, payload, written, is_intact=is_intact)
+        if reply.status in (307, 308) and not is_rolled_back:
+            self._last_check = partial(_refuse_redirect, reply, payload, written)
             return payload
-        if reply.status >= 400 or retry_cause(reply) is not None:
+        if retry_cause(reply) is not None:
             raise _RollBack(reply, payload)
         if not is_intact:
             raise _RollBack(reply, cause=_ROLLED_BACK)
@@ -192,16 +221,32 @@ class WholeRequest:
             raise _RollBack(reply, cause="the store hook declined its response")
         if (why := payload.attributes.get("not-kept")) is not None:
             raise _RollBack(reply, cause=_NOT_KEPT[why])
-        if has_raised or self._request.has_session_failed:
-            if self._guard.options.rollback_on_error:
-                raise _RollBack(reply, cause="it raised an exception")
-            log.warning(
-                "%s: an exception handler has turned an error into status %d, %s",
-                self._name.scope,
-                reply.status,
-                _PARTLY_COMMITTED if self._request.has_session_failed else _COMMITTED,
-            )
+        if has_raised or request.has_session_failed:
+            self._last_check = partial(self._refuse_handled_error, reply, written)
         return payload
+
+    def _refusal(
+        self, reply: Reply, payload: Payload | None, written: Writes, *, is_intact: bool
+    ) -> Payload | None:
+        """A 401 or a stored 4xx commits what would commit without a key."""
+        if self._request.keeps_writes and is_intact:
+            return payload
+        if not written.has_commits or (payload is None and reply.status != 401):
+            raise _RollBack(reply, payload)
+        if not is_intact:
+            raise _RollBack(reply, cause=_FAILED)
+
+        def check() -> None:
+            if written.has_bare_writes or not written.has_commits:
+                raise _RollBack(reply, cause=_MIXED)
+
+        self._request.keeps_only_commits, self._last_check = True, check
+        return payload
+
+    def _refuse_handled_error(self, reply: Reply, written: Writes) -> None:
+        rolls_back = self._guard.options.rollback_on_error
+        if written.has_written if rolls_back is None else rolls_back:
+            raise _RollBack(reply, cause="it raised an exception")
 
     async def run(self, holding: Holding, handle: Callable[[Any], Any]) -> Reply | None:
         """Returns what is sent in place of the handler's response, if anything.
@@ -209,7 +254,7 @@ class WholeRequest:
         ``handle`` gets the transaction, runs the handler, and returns :meth:`result_of`.
         """
         self._holding, self._ledger = holding, joining.open_ledger(holding)
-        self._request = OpenRequest(self._ledger)
+        self._request = OpenRequest(self._ledger, pool_of(self._backend.source)[0])
         self._clean_ups = self._request.clean_ups
         drive, outer = self._backend.drive, is_cut_off.get()
         try:
@@ -245,7 +290,10 @@ class WholeRequest:
         limit = options.transaction_limit or (size and max(1, size - 1))
         if not limit:
             return await self._handle(handle)
-        turn, timeout = Turn(id(pool), limit), seconds(options.queue_timeout, "queue_timeout")
+        turn, timeout = (
+            Turn(pool if isinstance(pool, str) else id(pool), limit),
+            seconds(options.queue_timeout, "queue_timeout"),
+        )
         try:
             has_come = await self._backend.drive(turn.wait(timeout))
             return await self._handle(handle) if has_come else self._busy()
@@ -254,14 +302,19 @@ class WholeRequest:
 
     async def _handle(self, handle: Callable[[Any], Any]) -> Call[Reply | None]:
         try:
-            return await self._commit(handle, self._request)
+            return await self._commit(handle, self._request, self._check_work)
         except _RollBack as undone:
             if (payload := undone.payload) is None:
                 return self._unstored(undone)
         # Without a receipt, a paused earlier holder could still commit a success.
-        return await self._commit(lambda _: payload, OpenRequest(self._ledger))
+        return await self._commit(lambda _: payload, OpenRequest(self._ledger), bool)
 
-    async def _commit(self, body: Callable[[Any], Any], request: OpenRequest) -> Call[Reply | None]:
+    def _check_work(self) -> None:
+        self._last_check()
+
+    async def _commit(
+        self, body: Callable[[Any], Any], request: OpenRequest, check: Callable[[], object]
+    ) -> Call[Reply | None]:
         transaction = _RequestTransaction(
             self._ledger,
             self._name,
@@ -272,7 +325,7 @@ class WholeRequest:
             isolation=self._guard.options.isolation,
             also_accepts=self._identity.matches,
         )
-        transaction.request, has_committed = request, False
+        transaction.request, transaction.check, has_committed = request, check, False
         try:
             payload = await self._backend.transact(transaction.run)
             has_committed = True
@@ -320,12 +373,20 @@ class WholeRequest:
         return answer
 
 
+def _refuse_redirect(reply: Reply, payload: Payload | None, written: Writes) -> NoReturn:
+    if written.has_commits or written.has_bare_writes:
+        raise _RollBack(reply, cause=_REDIRECTED)
+    raise _RollBack(reply, payload)
+
+
 class _RequestTransaction(Transaction):
     request: OpenRequest
+    check: Callable[[], object]
 
     async def run_body(self, database: Database, tx: Any) -> Any:
         request, outer = self.request, handling.get()
-        request.isolation = self.isolation
+        assert self._opened is not None
+        request.isolation, request.transaction = self.isolation, self._opened
 
         def body(given: Any) -> Any:
             request.tx, request.adapter = given, database.adapter
@@ -339,13 +400,15 @@ class _RequestTransaction(Transaction):
             handling.set(outer)
         for confirm in request.before_commit:
             await confirm(tx)
+        self.check()
         return payload
 
     def _check_join(self, database: Database) -> None:
-        raise InvalidArgument(
-            "a request must commit before its response is stored, but a transaction is already "
-            "open: open that transaction inside the idempotency middleware"
-        )
+        if database.is_joined:
+            raise InvalidArgument(
+                "a request must commit before its response is stored, but a transaction is already "
+                "open: open that transaction inside the idempotency middleware"
+            )
 
     async def _store(self, database: Database, tx: Any) -> None:
         await super()._store(database, tx)

@@ -65,6 +65,10 @@ log = logging.getLogger("tenure")
 CLOSING = -math.inf
 """When the last command of a lease is due if its client is being closed."""
 _JSON = Json()
+_NOT_COMMITTED = (
+    "has ended without a commit, so its writes are lost. The next call runs the action again, with "
+    "may_have_run, and repeats any side effect outside the database"
+)
 
 
 class Pending(Protocol):
@@ -114,15 +118,15 @@ class Receipts(Ledger):
     def _resume(self, holding: Holding, has_committed: bool) -> None:
         """A commit hook or a finalizer calls this, so it must not block."""
         if not has_committed:
-            self.warn_uncommitted(holding, "has ended without a commit, so its writes are lost")
+            self.warn_uncommitted(holding, _NOT_COMMITTED)
             holding.give_back("abandon", holding.last_limits())
         holding.defer(False)
         holding.hand_over()
 
     def warn_uncommitted(self, holding: Holding, state: str) -> None:
-        """Warns of a caller that has a result, although its receipt has not committed."""
+        """Warns of a caller that has a result, although its writes have not committed."""
         self.commit_due = math.inf
-        what = "an action in %s returned, but its receipt's transaction %s"
+        what = "an action in %s returned, but its transaction %s"
         log.warning(what, holding.scope, state)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
+from typing import Callable
 
 from tenure import clock
 from tenure._internal.call import operations
@@ -14,10 +15,14 @@ from tenure._internal.call.steps import Call, NoAnswer, Pause
 from tenure._internal.lease.acquire import acquire_lease, in_progress
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.deadline import hold_limit
-from tenure._internal.lease.ending import Cause
+from tenure._internal.lease.ending import Cause, cause_of
 from tenure._internal.lease.hold import Holding
 from tenure._internal.lease.waiting import WaitingCall
 from tenure._internal.lease.withdrawal import Attempt
+from tenure._internal.lock.kept import KeptLock
+from tenure._internal.lock.wait_limit import WaitLimit
+from tenure._internal.receipts import visible
+from tenure._internal.receipts.open_transaction import Block, OpenTransaction, Session
 from tenure._internal.value.defaults import PAUSE_MAX, PAUSE_MIN, REQUEST_WAIT_MAX
 from tenure.answers import Holder, InProgress, Replay, SlotAcquired, TookOver
 from tenure.cluster import Cluster
@@ -27,6 +32,7 @@ from tenure.errors import (
     AlreadyInProgress,
     InvalidArgument,
     LeaseLost,
+    LockWaitExceeded,
     OutcomeUnknown,
     TenureError,
     Unavailable,
@@ -124,48 +130,106 @@ class LockCall(WaitingCall):
         self._warn_at: float | None = None
         """When a silent cluster gets a warning. None while it responds."""
         self.holding: Holding | None = None
+        self._name = id(cluster), scope, key
+        self._siblings: Turn | None = None
+        self._around: list[OpenTransaction] = []
+        self._block = Block()
+        self._kept: KeptLock | None = None
+        self._is_kept = False
         self.on_drop: object = None
         """A weak reference to its context manager."""
 
-    def acquire(self) -> Call[Holding]:
+    def acquire(self, *, blocks_event_loop: bool = False) -> Call[Holding]:
         """Waits for the lock. However this ends, :meth:`close` must follow."""
+        near = visible.near()
+        self._around = visible.transactions() if near else []
+        timeout, lease = self._locking.timeout, self._locking.lease
+        limit = WaitLimit(timeout, lease, near, blocks_event_loop=blocks_event_loop)
         try:
-            holding = yield from self._cancellable(
-                self._attempt.run(self._wait(), hides_attempt=True)
-            )
+            holding = yield from self._cancellable(self._enter_or_wait(limit))
         except TenureError as error:
             self._is_refused, root = not self._attempt.is_in_doubt, root_of(error)
+            is_held = isinstance(root, (InProgress, AlreadyInProgress)) and not root.expired
+            if is_held and limit.is_implicit:
+                raise LockWaitExceeded(lease) from None
             if isinstance(root, InProgress):
                 raise in_progress(root) from None
             if isinstance(root, AlreadyInProgress):
                 raise root from None
             raise
         self._turn.leave()
+        if self._kept is not None:
+            self._kept.check()
         holding.use_as_lock(self._locking.max_hold)
+        self._kept = self._kept or KeptLock(self._name, holding)
         return holding
+
+    def begin_block(self) -> None:
+        """Call it in the context in which the block runs."""
+        assert self._kept is not None
+        self._block.locked_at = self._kept.acquired_at
+        self._block.begin(visible.sessions(self._around))
+        for transaction in self._around:
+            if transaction.is_shared:
+                transaction.lock_blocks.add(self._block)
+            if transaction.is_blind:
+                transaction.add_writer(self._block)
+
+    def sessions_to_flush(self) -> list[Session]:
+        """After a stale read, a change must be refused before the block is over."""
+        return self._block.changed_sessions() if self._block.stale_reads else []
+
+    def keep_for_transaction(self, error: BaseException | None) -> bool:
+        """Ends the block. Returns True if an open transaction now ends the lock."""
+        return self._keep(lambda: cause_of(error, self.holding))
+
+    def _keep(self, cause: Callable[[], Cause]) -> bool:
+        self._block.finish()
+        for transaction in self._around:
+            transaction.lock_blocks.discard(self._block)
+        kept, written = self._kept, list(self._block.transactions)
+        if kept is None or self._is_kept:
+            return self._is_kept
+        if kept.is_needed(written) or kept.cause is not Cause.LEFT:
+            kept.keep(written, cause())
+            self._is_kept = True
+        return self._is_kept
 
     def close(self) -> None:
         """Leaves to the manager what an interrupt has left undone. It is safe to call again."""
         self._turn.leave()
         self._leave_waiters()
+        is_kept = self._keep(lambda: Cause.CUT_OFF)
+        if self._siblings is not None:
+            self._siblings.leave()
         if self.holding is not None:
-            self.holding.leave(Cause.CUT_OFF if self.holding.beats else Cause.NOT_BEGUN)
+            if not is_kept:
+                self.holding.leave(Cause.CUT_OFF if self.holding.beats else Cause.NOT_BEGUN)
         elif not self._is_refused:
             self._attempt.withdraw()
         self._manager.locks().pop(self, None)
         self.on_drop = None
 
-    def _wait(self) -> Call[Holding]:
+    def _enter_or_wait(self, limit: WaitLimit) -> Call[Holding]:
+        if (shared := visible.shared_with_tasks(self._around)) is not None:
+            # A block of the same transaction keeps the lock, so the cluster would never grant it.
+            self._siblings = Turn((id(shared), self._name), self._locking.limit)
+            while not (yield from self._siblings.wait(limit.next_round())):
+                if limit.next_round() == 0:
+                    break
+            self._around = visible.transactions()
+        self._kept = KeptLock.take(self._name, self._around)
+        if self._kept is not None:
+            return self._kept.holding
+        return (yield from self._attempt.run(self._wait(limit), hides_attempt=True))
+
+    def _wait(self, limit: WaitLimit) -> Call[Holding]:
         """Each round has the same attempt, which keeps its position in the queue."""
-        locking, until = self._locking, clock.monotonic() + self._locking.timeout
-
-        def left() -> float:
-            return min(max(0.0, until - clock.monotonic()), REQUEST_WAIT_MAX)
-
+        locking = self._locking
         while True:
             # A call that queues in this process still asks once per round, to notice an outage.
-            has_turn = yield from self._turn.wait(left())
-            limits = self._manager.cluster.limits(None, left() if has_turn else 0.0)
+            has_turn = yield from self._turn.wait(limit.next_round())
+            limits = self._manager.cluster.limits(None, limit.next_round() if has_turn else 0.0)
             overdue = clock.monotonic() + limits.wait + limits.timeout + OVERRUN
             try:
                 answer = yield from acquire_lease(
@@ -173,7 +237,7 @@ class LockCall(WaitingCall):
                 )
             except TenureError as error:
                 pause = self._pause_after(error, was_paused=clock.monotonic() > overdue)
-                if pause is None or clock.monotonic() >= until:
+                if pause is None or limit.next_round() == 0:
                     if self._attempt.is_in_doubt and isinstance(error, (Unavailable, LeaseLost)):
                         raise OutcomeUnknown(str(error), seen=error) from None
                     raise
@@ -181,7 +245,7 @@ class LockCall(WaitingCall):
                 if isinstance(answer, Replay):
                     raise AlreadyComplete(answer)
                 return answer
-            yield Pause(min(pause, left()))
+            yield Pause(min(pause, limit.next_round()))
 
     def _pause_after(self, error: TenureError, *, was_paused: bool) -> float | None:
         """The pause before the next round, or None if this error ends the wait."""

@@ -14,12 +14,12 @@ from sqlalchemy.exc import SQLAlchemyError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
 from sqlalchemy.orm import ORMExecuteState, Session
 
+from tenure._internal.receipts.levels import require_level
 from tenure._internal.receipts.lifetime import after_response
 from tenure._internal.receipts.request import OpenRequest, open_request
+from tenure._internal.receipts.sqlalchemy_transactions import followed
 from tenure._internal.receipts.uncommitted import Uncommitted, writes
-from tenure._internal.receipts.unflushed import Unflushed
 from tenure.errors import InvalidArgument, ReceiptError
-from tenure.receipts.on_sqlalchemy import require_level, watch_savepoints
 from tenure.receipts.sqlalchemy_2 import Connection
 
 
@@ -63,14 +63,12 @@ class JoinedSessions:
         """In the order of their savepoints."""
         self._uncommitted: dict[Session, Uncommitted] = {}
         """Of the sessions in which only the handler's own commits count."""
-        self._unflushed = Unflushed(request, self._connection)
         # Before nested receipts are confirmed, because a discard can undo them.
         request.before_commit.insert(0, self._end_savepoints)
         request.after_end.append(self._return_to_engine)
         event.listen(self._connection, "set_connection_execution_options", self._check_isolation)
         event.listen(self._connection, "commit", self._check_commit)
         if isinstance(request.tx, AsyncSession):
-            watch_savepoints(self._connection, request.tx)
             # A write through the request's own session needs no commit to count.
             event.listen(request.tx.sync_session, "after_flush", self._note_commit)
             event.listen(request.tx.sync_session, "do_orm_execute", self._note_statement)
@@ -86,7 +84,7 @@ class JoinedSessions:
         event.listen(session, "after_begin", self._check_begin)
         event.listen(session, "after_commit", self._note_commit)
         self._sessions[session] = facade
-        self._unflushed.watch(session)
+        followed(session).share(self._request.transaction)
         if not commit_on_return:
             self._uncommitted[session] = Uncommitted(session)
         self._request.clean_ups.append(facade.close)
@@ -101,7 +99,7 @@ class JoinedSessions:
         for session in reversed(list(self._sessions)):
             if not session.in_transaction():
                 continue
-            if session in self._uncommitted:
+            if session in self._uncommitted or self._request.keeps_only_commits:
                 with _keeping_entities(session):
                     self.protect_commits(session)
                     session.rollback()
@@ -139,9 +137,8 @@ class JoinedSessions:
     def _check_isolation(self, connection: Connection, options: dict[str, Any]) -> None:
         """SQLAlchemy refuses any level in an open transaction, even the one that it has."""
         if "isolation_level" in options:
-            chosen = self._request.isolation
-            actual = chosen or connection.get_isolation_level()
-            require_level(options.pop("isolation_level"), actual, is_chosen=chosen is not None)
+            actual = self._request.isolation or connection.get_isolation_level()
+            require_level(options.pop("isolation_level"), actual)
 
 
 def _refuse(connection: Connection, why: str) -> NoReturn:

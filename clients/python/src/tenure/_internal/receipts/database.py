@@ -12,6 +12,7 @@ from collections.abc import Coroutine, Mapping
 from typing import Any, Callable, NamedTuple, TypeVar, cast
 
 from tenure._internal.receipts.dialects import Fault, dialect_of
+from tenure._internal.receipts.open_transaction import is_own_statement
 from tenure.errors import InvalidArgument, ReceiptError
 from tenure.receipts.adapter import Adapter, AsyncAdapter
 
@@ -57,6 +58,7 @@ class Database:
         sql = _numbered(statement, adapter.placeholder).format(
             table=adapter.escape(table), **numbers
         )
+        outer = is_own_statement.set(True)
         try:
             rows: Any = adapter.query(tx, sql, [self.dialect.bind(value) for value in values])
             rows = await rows if isinstance(adapter, AsyncAdapter) else rows
@@ -65,6 +67,8 @@ class Database:
                 raise
             schema = ";\n".join(self.dialect.create(table))
             raise ReceiptError(f"the table {table} is missing. Run:\n{schema};") from error
+        finally:
+            is_own_statement.reset(outer)
         if isinstance(rows, int):
             # In the DB-API, -1 means unknown.
             return Executed(None, rows if rows >= 0 else None)

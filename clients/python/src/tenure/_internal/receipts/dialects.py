@@ -244,7 +244,3 @@ def dialect_of(name: str) -> Dialect:
     if name not in _DIALECTS:
         raise InvalidArgument(f"receipts support {', '.join(_DIALECTS)}, not {name!r}", "dialect")
     return _DIALECTS[name]
-
-
-def is_write(sql: object) -> bool:
-    return str(sql).lstrip()[:6].upper() in ("INSERT", "UPDATE", "DELETE")

@@ -4,21 +4,18 @@ from __future__ import annotations
 
 import functools
 import importlib
-import logging
 import sys
 from collections.abc import Awaitable, Coroutine, Sequence
 from typing import Any, Callable, TypeVar
 
 from tenure._internal.receipts.database import Database, run_blocking
-from tenure._internal.receipts.request import note_savepoint, open_request
+from tenure._internal.receipts.request import open_request
 from tenure.errors import InvalidArgument
 from tenure.receipts.adapter import Adapter, AsyncAdapter, Rows
 
 T = TypeVar("T")
 Work = Callable[[Database], Coroutine[Any, Any, T]]
 
-log = logging.getLogger("tenure")
-_has_warned = False
 _ASYNC_ALCHEMY = "sqlalchemy.ext.asyncio"
 
 
@@ -163,11 +160,9 @@ class _Savepoint(AsyncAdapter):
     async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
         savepoint = f"SAVEPOINT tenure_{id(self)}"
         await self.query(self._tx, savepoint, [])
-        rolled_back = note_savepoint(self._tx)
         try:
             value = await fn(self._tx)
         except BaseException:
-            rolled_back()
             await self.query(self._tx, f"ROLLBACK TO {savepoint}", [])
             raise
         await self.query(self._tx, f"RELEASE {savepoint}", [])
@@ -184,15 +179,3 @@ def in_django_transaction() -> bool:
     """Whether the caller is inside a transaction of Django, other than a test's."""
     is_loaded = "django.db.backends.base.base" in sys.modules
     return is_loaded and bool(_adapter("django").has_open_transaction())
-
-
-def warn_in_django_transaction(scope: str) -> None:
-    """Warns, once in a process, of a record that is completed before its effect has committed."""
-    global _has_warned
-    if not _has_warned and in_django_transaction():
-        _has_warned = True
-        log.warning(
-            "an action in %s has returned inside a Django transaction. If that rolls back, its "
-            "writes are lost and it does not run again: make them in current_lease().transaction()",
-            scope,
-        )

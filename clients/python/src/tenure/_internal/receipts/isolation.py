@@ -6,24 +6,8 @@ from typing import Any
 
 from tenure._internal.receipts.database import Database
 from tenure._internal.receipts.dialects import POSTGRESQL, SQLITE
+from tenure._internal.receipts.levels import is_higher
 from tenure.errors import InvalidArgument
-
-LEVELS = ("read committed", "repeatable read", "serializable")
-
-
-def _normalized(level: object) -> str:
-    return str(level).lower().replace("_", " ")
-
-
-def checked_level(level: str | None) -> str | None:
-    if level is not None and _normalized(level) not in LEVELS:
-        raise InvalidArgument(f"must be one of: {', '.join(LEVELS)}", "isolation")
-    return level and _normalized(level)
-
-
-def is_higher(wanted: str, actual: str) -> bool:
-    rank = {level: place for place, level in enumerate(LEVELS)}
-    return rank.get(_normalized(wanted), -1) > rank.get(_normalized(actual), -1)
 
 
 async def set_level(database: Database, tx: Any, level: str) -> None:

@@ -17,6 +17,7 @@ class Ledger:
         self._pending: set[str] = set()
         self._committed: set[str] = set()
         self._blocked: dict[str, Exception] = {}
+        self._failed: dict[str, Exception] = {}
         self._on_settled: Callable[[bool], None] | None = None
 
     def begin(self, step: str) -> None:
@@ -30,6 +31,13 @@ class Ledger:
         with self._lock:
             (self._pending if is_pending else self._committed).add(step)
             self._blocked.pop(step, None)
+            self._failed.pop(step, None)
+
+    def fail(self, step: str, error: Exception) -> None:
+        """Notes a receipt that has certainly not committed. If the action catches this error, its
+        record must still not be completed."""
+        with self._lock:
+            self._failed[step] = error
 
     def block(self, step: str, error: Exception) -> Exception:
         with self._lock:
@@ -88,4 +96,4 @@ class Ledger:
         with self._lock:
             if self._running - {ignoring}:
                 return ReceiptError("the action has ended while its transaction still runs")
-            return next(iter(self._blocked.values()), None)
+            return next(iter((*self._blocked.values(), *self._failed.values())), None)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
 import json
@@ -10,15 +11,18 @@ import math
 import os
 import re
 import weakref
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Callable, NamedTuple
 
 from tenure._internal.call.operations import check_size
 from tenure._internal.receipts.database import Database, run_blocking
 from tenure._internal.receipts.dialects import MYSQL, POSTGRESQL, Fault
-from tenure._internal.receipts.isolation import checked_level, set_level
+from tenure._internal.receipts.isolation import set_level
 from tenure._internal.receipts.ledger import Ledger
-from tenure._internal.receipts.request import open_request
+from tenure._internal.receipts.levels import checked_level
+from tenure._internal.receipts.open_transaction import OpenTransaction
+from tenure._internal.receipts.request import may_write_elsewhere, open_request
 from tenure._internal.value.interrupts import is_interrupt
 from tenure.answers import Payload
 from tenure.cluster import Cluster
@@ -114,11 +118,6 @@ def codec_of(
     return Json(returns)
 
 
-@functools.cache
-def _warn_once(warning: str) -> None:
-    log.warning("%s", warning)
-
-
 @dataclass
 class Transaction:
     """One call of :meth:`tenure.Held.transaction`."""
@@ -147,14 +146,28 @@ class Transaction:
         self._attempt = os.urandom(16).hex()
         self._table = ""
         self._value: Any = None
+        self._opened: OpenTransaction | None = None
+        self._body_error: BaseException | None = None
+
+    @contextlib.contextmanager
+    def blocking_on_failure(self) -> Iterator[None]:
+        """An action may handle an error of its body, but not a failure of the receipt itself."""
+        try:
+            yield
+        except Exception as error:
+            if error is not self._body_error and self.found is None:
+                self.ledger.fail(self.name.step, error)
+            raise
 
     async def run(self, database: Database) -> Any:
         step, adapter = self.name.step, database.adapter
         self._table = database.dialect.table(self.schema)
-        if database.is_joined:
-            self._check_join(database)
+        self._check_join(database)
         request = open_request() if database.is_savepoint else None
         self.ledger.begin(step)
+        outer = may_write_elsewhere.get()
+        if not database.is_savepoint:
+            may_write_elsewhere.set(lambda: step != REQUEST_STEP)
         try:
             self.found = found = await self._with_retries(database)
             attempt = self._attempt if found is None else found.attempt
@@ -166,6 +179,7 @@ class Transaction:
             if database.is_joined and isinstance(adapter, Adapter):
                 adapter.watch(_ReadBack(database, self._table, self.ledger, self.name, attempt))
         finally:
+            may_write_elsewhere.set(outer)
             self.ledger.end(step)
         return self._value if found is None else decode(self.codec, found.payload)
 
@@ -188,15 +202,32 @@ class Transaction:
             self.ledger.settle(self.name.step, False)
 
     def _check_join(self, database: Database) -> None:
-        if self.join is False:
+        if self.join is False and database.is_joined:
             raise InvalidArgument("is False, but a transaction is open: end it first", "join")
-        if self.join is None and open_request() is None:
-            warn = _warn_once if self.cluster is None else self.cluster.warn_once
-            warn(
-                f"a receipt has joined an open transaction of {type(database.adapter).__name__}, "
-                "so its writes are lost unless you commit that transaction. If you do, pass "
-                "join=True. Pass join=False to make this an error"
+        if self.join is None and database.adapter._may_never_commit():
+            raise InvalidArgument(
+                "the session has begun a transaction by itself, as it does for any read, and the "
+                "receipt's writes would be lost unless you commit it. End that transaction first, "
+                "or pass join=True and commit it afterwards",
+                "join",
             )
+
+    def _open(self, database: Database, tx: Any) -> None:
+        """Lets the locks and actions in the body end with this transaction."""
+        if database.is_joined or database.is_savepoint:
+            return
+        self._opened = database.adapter._follow(tx) or OpenTransaction(is_blind=True)
+        self._opened.is_shared, self._opened.level = True, self.isolation
+        self._opened.use()
+
+    async def _transact(self, database: Database, work: Callable[[Any], Any]) -> None:
+        has_committed = False
+        try:
+            await database.transaction(work)
+            has_committed = True
+        finally:
+            if self._opened is not None:
+                self._opened.end(has_committed=has_committed)
 
     async def _with_retries(self, database: Database) -> Receipt | None:
         cause = None
@@ -223,18 +254,28 @@ class Transaction:
                     await set_level(database, tx, self.isolation)
                 found = await self._claim(database, tx)
                 if found is None:
-                    self._value = await self.run_body(database, tx)
+                    self._open(database, tx)
+                    try:
+                        self._value = await self.run_body(database, tx)
+                    except BaseException as error:
+                        self._body_error = error
+                        raise
                     await self._store(database, tx)
+                    if self._opened is not None:
+                        self._opened.check_commit()
             except BaseException as error:
                 failure = failure or error
                 raise
             is_committing = True
 
         try:
-            await database.transaction(work)
+            await self._transact(database, work)
         except BaseException as error:
             fault = database.fault(error)
-            if is_committing and fault not in (Fault.CONFLICT, Fault.CONSTRAINT, Fault.DUPLICATE):
+            if is_committing and fault in (Fault.CONFLICT, Fault.CONSTRAINT, Fault.DUPLICATE):
+                # The database has refused the body's writes.
+                self._body_error = error
+            elif is_committing:
                 cut_off = ReceiptError("the commit was interrupted, and its outcome is unknown")
                 self._block(error if isinstance(error, Exception) else cut_off)
             elif failure is None and fault is Fault.LOCK_TIMEOUT:

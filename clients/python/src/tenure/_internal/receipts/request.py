@@ -4,23 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Container
 from contextvars import ContextVar
-from typing import Any, Callable
+from typing import Any, Callable, NoReturn
 
 from tenure._internal.receipts.ledger import Ledger
-from tenure.receipts.adapter import Adapter, AsyncAdapter, CommitHook
-
-JOIN_STEP = "\x1fjoin"
-"""The ledger's entry for an action that has joined the request. It has no row."""
-
-Join = Callable[[Ledger], None]
-"""Makes the lease of an action that has returned wait for the request's commit."""
+from tenure._internal.receipts.open_transaction import OpenTransaction
+from tenure.errors import ReceiptError
+from tenure.receipts.adapter import Adapter, AsyncAdapter
 
 
 class OpenRequest:
-    """Other leases can join it, so that they are completed only if the handler's work commits."""
+    """The receipts of other leases can join it, and are confirmed before its commit."""
 
-    def __init__(self, ledger: Ledger) -> None:
+    transaction: OpenTransaction
+    """Set when the handler begins."""
+
+    def __init__(self, ledger: Ledger, pool: object = None) -> None:
         self.ledger = ledger
+        self.pool = pool
+        """Where its connection comes from: a pool, or the alias of a Django database."""
         self.adapter: Adapter | AsyncAdapter | None = None
         """None until the handler begins."""
         self.tx: Any = None
@@ -30,19 +31,18 @@ class OpenRequest:
         self.isolation: str | None = None
         """The level that the middleware's option has chosen."""
         self.keeps_writes = False
+        self.keeps_only_commits = False
+        """Whether the response is a 4xx, which discards what the handler has not committed."""
         self.has_session_failed = False
         """Whether ``session_dependency`` has rolled back, because the handler raised an error."""
+        self.escape: ReceiptError | None = None
+        """The refusal of a write outside the receipt. The request then fails."""
         self.on_blocking_write: Callable[[], object] = bool
         """Called before a blocking session writes on the thread of the event loop."""
-        self.before_action: Callable[[], Join] | None = None
-        """Set if the request has sessions, in which an action can leave unflushed changes."""
         self.before_commit: list[Callable[[Any], Awaitable[None]]] = []
-        self.before_end: list[Callable[[], None]] = []
         self.after_end: list[Callable[[], None]] = []
         self.clean_ups: list[Callable[[], Awaitable[None]]] = []
         self._joined: list[tuple[Ledger, str]] = []
-        self._sent: list[Ledger] = []
-        """The joined actions, in the order in which their writes have reached the database."""
         self.has_committed: bool | None = None
         """None until the transaction has ended."""
 
@@ -50,39 +50,21 @@ class OpenRequest:
         """Whether ``db`` writes through this transaction."""
         return db is self.tx or db in self.sessions
 
-    def begin_action(self) -> Join:
-        """Call it right before an action that will join the request."""
-        if self.before_action is None or self.has_committed is not None:
-            return lambda ledger: self.join(ledger, JOIN_STEP)
-        return self.before_action()
-
-    def join(self, ledger: Ledger, step: str, *, is_sent: bool = True) -> None:
+    def join(self, ledger: Ledger, step: str) -> None:
         ledger.succeed(step, is_pending=True)
         self._joined.append((ledger, step))
-        # A receipt is confirmed by its row.
-        if is_sent and step == JOIN_STEP:
-            self.note_sent(ledger)
         if self.has_committed is not None:
             ledger.settle(step, self.has_committed)
-        elif isinstance(self.adapter, Adapter) and self.adapter.in_transaction():
-            self.adapter.watch(_SavepointWatch(ledger, step))
 
-    def note_sent(self, ledger: Ledger) -> None:
-        """The rollback of any savepoint that is open now undoes this joined action."""
-        self._sent.append(ledger)
-
-    def savepoint(self) -> Callable[[], None]:
-        begun = len(self._sent)
-
-        def rolled_back() -> None:
-            for ledger in self._sent[begun:]:
-                ledger.settle(JOIN_STEP, False)
-
-        return rolled_back
+    def refuse_escape(self, alternative: str) -> NoReturn:
+        self.escape = ReceiptError(
+            "the handler writes through another connection to the receipt's database, so a retry "
+            "could repeat that write. Write through the request's transaction. For a write that "
+            f"must commit by itself, such as that of a fence, use {alternative}"
+        )
+        raise self.escape
 
     def end(self, *, has_committed: bool) -> None:
-        for hook in self.before_end:
-            hook()
         self.has_committed = has_committed
         for ledger, step in self._joined:
             ledger.settle(step, has_committed)
@@ -90,24 +72,9 @@ class OpenRequest:
             hook()
 
 
-class _SavepointWatch(CommitHook):
-    """Notices the rollback of a savepoint around a joined action."""
-
-    def __init__(self, ledger: Ledger, step: str) -> None:
-        self._ledger, self._step = ledger, step
-        self._is_committed = False
-
-    def committed(self, connection: Any) -> None:
-        self._is_committed = True
-
-    def rolled_back(self) -> None:
-        if not self._is_committed:
-            self._ledger.settle(self._step, False)
-
-    __del__ = rolled_back
-
-
 handling: ContextVar[OpenRequest | None] = ContextVar("tenure_request", default=None)
+may_write_elsewhere: ContextVar[Callable[[], bool]] = ContextVar("tenure_exempt", default=bool)
+"""Returns True in a handler's own receipt, and in its background tasks."""
 
 
 def open_request() -> OpenRequest | None:
@@ -116,23 +83,23 @@ def open_request() -> OpenRequest | None:
     return None if request is None or request.tx is None else request
 
 
-def note_savepoint(tx: object) -> Callable[[], None]:
-    """Notes that a savepoint begins. Call the returned function if it rolls back, so that the
-    actions that have joined the request since are not completed."""
-    request = open_request()
-    return request.savepoint() if request is not None and request.tx is tx else lambda: None
+def request_to_cover() -> OpenRequest | None:
+    """The request whose receipt must cover the caller's writes."""
+    return None if may_write_elsewhere.get()() else open_request()
 
 
 def keep_writes() -> None:
-    """Makes the current HTTP request commit its database writes even if it responds with a 4xx, for
-    example to count a failed login. By default, a middleware that runs the handler in a SQL
-    transaction (a whole-request receipt) rolls the writes back after a 4xx. A 5xx still rolls back,
+    """Makes the current HTTP request commit all of its database writes if it responds with a 4xx.
+
+    By default, a middleware that runs the handler in a SQL transaction (a whole-request receipt)
+    commits only what would commit without a key, and only with a 401 or a 4xx that is stored. This
+    call also keeps bare writes through ``request.state.transaction``, and the writes before a 4xx
+    that asks for a retry, such as 429. A retry then repeats those writes. A 5xx still rolls back,
     as does a request whose transaction has already failed. Outside such a handler, the call does
     nothing.
 
     A session from :func:`tenure.fastapi.session_dependency` still rolls back if the handler raises,
-    so commit the session before you raise ``HTTPException``. If the 4xx is not stored, such as 401
-    or 429, a retry repeats the writes that were kept.
+    so commit the session before you raise ``HTTPException``.
     """
     if (request := open_request()) is not None:
         request.keeps_writes = True

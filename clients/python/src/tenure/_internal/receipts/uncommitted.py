@@ -5,7 +5,7 @@ from __future__ import annotations
 from sqlalchemy import event
 from sqlalchemy.orm import ORMExecuteState, Session, SessionTransaction
 
-from tenure._internal.receipts.dialects import is_write
+from tenure._internal.receipts.statements import is_write
 from tenure.errors import ReceiptError
 
 

@@ -1,4 +1,4 @@
-"""Without receipts, an ASGI principal function runs in the task of its handler."""
+"""An ASGI handler and its principal function run in the task of their request."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import uuid
 from contextvars import ContextVar
 from typing import Any
 
+import anyio
 import pytest
 from sqlalchemy import select
 from sqlalchemy.ext.asyncio import async_scoped_session
@@ -14,7 +15,7 @@ from sqlalchemy.ext.asyncio import async_scoped_session
 from cluster import PATIENCE
 from orders import pooled
 from scripted import Node
-from tenure import asgi
+from tenure import asgi, current_lease
 from test_fastapi_sessions import Order
 from test_receipts import engine, on_postgresql  # noqa: F401 - a fixture
 
@@ -61,6 +62,53 @@ async def test_they_share_a_session_that_is_scoped_by_task(
             assert await db.scalar(select(Order.value).filter_by(name=name)) == 1
 
 
+@on_postgresql
+@pytest.mark.parametrize("has_receipt", [False, True])
+@pytest.mark.parametrize("moment", ["response", "return"])
+async def test_outer_middleware_commits_a_session_that_is_scoped_by_task(
+    engine: Any, has_receipt: bool, moment: str
+) -> None:
+    async def outer(scope: asgi.Scope, receive: Any, send: Any) -> None:
+        async def sending(message: asgi.Message) -> None:
+            if moment == "response":
+                await session.commit()
+            await send(message)
+
+        await served(scope, receive, sending)
+        await (session.commit() if moment == "return" else session.rollback())
+        await session.remove()
+
+    async def app(_: object, __: object, send: Any) -> None:
+        session.add(Order(name=name, value=1))
+        await created(send)
+
+    name = uuid.uuid4().hex
+    async with Node().async_client() as client, pooled(engine, "session") as sessions:
+        session = async_scoped_session(sessions, asyncio.current_task)
+        receipt = sessions if has_receipt else None
+        served = asgi.Idempotency(app, client, name, lambda _: "ada", receipt=receipt)
+        assert (await post(outer), current_lease()) == (201, None)
+        async with sessions() as db:
+            assert await db.scalar(select(Order.value).filter_by(name=name)) == 1
+
+
+async def test_a_shield_holds_against_an_outer_cancel() -> None:
+    async def app(*_: object) -> None:
+        with anyio.CancelScope(shield=True):
+            steps.append("debit")
+            outer.cancel()
+            for _turn in range(10):
+                await anyio.lowlevel.checkpoint()
+            steps.append("credit")
+        await anyio.sleep_forever()
+
+    steps: list[str] = []
+    async with Node().async_client() as client:
+        with anyio.CancelScope() as outer:
+            await post(asgi.Idempotency(app, client, "shop", lambda _: "ada"))
+    assert steps == ["debit", "credit"]
+
+
 class Paused:
     """A service whose handler waits until the test lets it go on."""
 
@@ -90,15 +138,13 @@ class Paused:
 
 
 @pytest.mark.parametrize("user", ["ada", None])
-async def test_only_an_anonymous_request_is_cancelled_with_its_caller(user: str | None) -> None:
+async def test_a_handler_is_cancelled_with_its_caller(user: str | None) -> None:
     service = Paused(user)
     request = await service.begin()
     request.cancel()
     await asyncio.wait([request], timeout=PATIENCE)
-    assert (request.cancelled(), service.has_ended) == (True, user is None)
-    service.go.set()
+    assert (request.cancelled(), service.has_ended) == (True, True)
     await service.app.drain()
-    assert service.has_ended
 
 
 async def test_a_drain_neither_awaits_nor_refuses_an_anonymous_request() -> None:

@@ -1,0 +1,77 @@
+"""A lock whose block has finished, but whose writes have not committed yet.
+
+If it were released, the next holder would read the old rows and overwrite those writes.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Hashable, Iterable
+from functools import partial
+
+from tenure._internal.call import unpatched
+from tenure._internal.lease.ending import Cause
+from tenure._internal.lease.hold import Holding
+from tenure._internal.receipts.open_transaction import OpenTransaction, tick
+
+
+class KeptLock:
+    """It is released when no block runs under it, and all of its transactions have ended."""
+
+    def __init__(self, name: Hashable, holding: Holding) -> None:
+        self.holding = holding
+        self.acquired_at = tick()
+        self._name = name
+        self._transactions: set[OpenTransaction] = set()
+        self._is_in_use = True
+        self._lock = unpatched.RLock()
+        self.cause = Cause.LEFT
+        """How its blocks have ended. The worst ending counts."""
+
+    @staticmethod
+    def take(name: Hashable, transactions: Iterable[OpenTransaction]) -> KeptLock | None:
+        """The lock of a finished block in one of these transactions, for another block."""
+        for transaction in transactions:
+            locks: list[KeptLock] = transaction.locks.get(name, [])
+            for kept in locks:
+                with kept._lock:
+                    if kept._transactions and not kept._is_in_use:
+                        kept._is_in_use = True
+                        return kept
+        return None
+
+    def is_needed(self, written: Iterable[OpenTransaction]) -> bool:
+        return any(it.has_committed is None for it in (*written, *self._transactions))
+
+    def keep(self, written: Iterable[OpenTransaction], cause: Cause) -> None:
+        """Ends a block that has written in these transactions."""
+        if cause is not Cause.LEFT and self.cause is not Cause.UNSURE:
+            self.cause = cause
+        for transaction in set(written) - self._transactions:
+            self._transactions.add(transaction)
+            transaction.locks.setdefault(self._name, []).append(self)
+            transaction.checks.append(self.check)
+            transaction.on_end(partial(self._on_end, transaction))
+        with self._lock:
+            self._is_in_use = False
+        self._release_if_free()
+
+    def check(self) -> None:
+        """Raises if another holder may have read the rows that the blocks have written."""
+        if (lost := self.holding.time.over()) is not None:
+            raise copy.copy(lost)
+
+    def _on_end(self, transaction: OpenTransaction, _: bool) -> None:
+        transaction.locks.pop(self._name, None)
+        self._transactions.discard(transaction)
+        self._release_if_free()
+
+    def _release_if_free(self) -> None:
+        """A commit hook or a finalizer calls this, so it must not block."""
+        with self._lock:
+            if self._transactions or self._is_in_use:
+                return
+        holding = self.holding
+        # The next acquire of this client waits until the release has arrived.
+        holding.manager.deferred[holding.scope, holding.key] = holding
+        holding.leave(self.cause)

@@ -1,0 +1,302 @@
+"""A transaction whose statements and end the client can see, and the blocks that write in it.
+
+A *block* is the body of a ``lock``, or one run of an action.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import threading
+import weakref
+from collections.abc import Hashable
+from contextvars import ContextVar
+from typing import Any, Callable, Protocol
+
+from tenure._internal.receipts.levels import require_level
+from tenure._internal.receipts.statements import WRITES, Effect, Statement
+from tenure.errors import StaleSnapshot
+
+tick = itertools.count(1).__next__
+"""Orders the acquires of locks and the snapshots of transactions."""
+
+running: ContextVar[tuple[Block, ...]] = ContextVar("tenure_running_blocks", default=())
+"""The blocks around the running code. Some may have finished."""
+used: ContextVar[tuple[OpenTransaction, ...]] = ContextVar("tenure_transactions", default=())
+"""The transactions that this context has used, the latest one last. Some may have ended."""
+is_own_statement: ContextVar[bool] = ContextVar("tenure_own_statement", default=False)
+"""True while a receipt runs a statement on its own table."""
+
+
+def caller() -> int:
+    """Identifies the running task or, without one, the thread."""
+    try:
+        return id(asyncio.current_task())
+    except RuntimeError:
+        return threading.get_ident()
+
+
+class Session(Protocol):
+    """An ORM's session, which holds changes back until it is flushed."""
+
+    def add_writer(self, block: Block) -> None: ...
+
+    def changes(self) -> dict[Hashable, object]: ...
+
+    def flush(self) -> None: ...
+
+    async def aflush(self) -> None: ...
+
+
+class _Layer:
+    """The transaction itself, or one of its savepoints."""
+
+    def __init__(self, name: str, is_commit: bool = False) -> None:
+        self.name = name
+        self.is_commit = is_commit
+        """Whether the application takes its release for a commit."""
+        self.blocks: set[Block] = set()
+        self.has_writes = self.has_commits = False
+
+
+class OpenTransaction:
+    """Whoever sees its statements reports them to :meth:`check` and :meth:`note`."""
+
+    level: str | None = None
+    """Its isolation level, if that differs from the connection's or has been looked up."""
+    is_shared = False
+    """Whether it belongs to all tasks of a request or of a receipt's body."""
+    has_written = has_locked = False
+    is_aborted = False
+    """Whether the database will only roll it back."""
+    has_committed: bool | None = None
+    """None until it has ended."""
+    _snapshot_at: int | None = None
+
+    def __init__(self, dialect: str = "", *, is_blind: bool = False) -> None:
+        self.is_blind = is_blind
+        """Whether the client sees only its end, and none of its statements."""
+        self.set_dialect(dialect)
+        self._layers = [_Layer("")]
+        self._on_end: list[Callable[[bool], None]] = []
+        self.users: set[int] = set()
+        self.sessions: list[Session] = []
+        self.lock_blocks: set[Block] = set()
+        """The running blocks that count each write, from whichever task or thread."""
+        self.locks: dict[Hashable, list[Any]] = {}
+        """The locks of finished blocks, by name."""
+        self.results: dict[Hashable, Any] = {}
+        """The leases whose results wait for the commit, by name."""
+        self.checks: list[Callable[[], None]] = []
+        """Each raises if the transaction must not commit."""
+
+    def set_dialect(self, dialect: str) -> None:
+        self._is_mysql = dialect in ("mysql", "mariadb")
+        self.ignored = (Effect.NONE,) if self._is_mysql else (Effect.READ, Effect.NONE)
+        """The statements that need not be reported."""
+
+    def use(self) -> None:
+        """Makes it visible to the caller's later calls."""
+        self.users.add(caller())
+        if self not in (known := used.get()):
+            used.set((*(it for it in known if it.has_committed is None), self))
+
+    def check(self, statement: Statement, read_level: Callable[[], str]) -> None:
+        """Raises for a statement that must not be sent. ``read_level`` asks the database."""
+        if is_own_statement.get():
+            return
+        if statement.effect is Effect.SET_LEVEL and self.is_shared:
+            # A setting for the session's next transaction would silently miss this one.
+            require_level(statement.name, self._level(read_level))
+        elif self._is_mysql and statement.effect in WRITES:
+            is_stale = any(self in block.stale_reads for block in self._blocks())
+            if is_stale and self._level(read_level) == "repeatable read":
+                raise StaleSnapshot
+
+    def _level(self, read: Callable[[], str]) -> str:
+        self.level = self.level or read().lower().replace("-", " ")
+        return self.level
+
+    def note(self, statement: Statement) -> None:
+        effect, name = statement
+        if effect is Effect.READ:
+            if self._is_mysql and not is_own_statement.get():
+                self._note_read()
+        elif effect in WRITES:
+            if not is_own_statement.get():
+                self.note_write()
+        elif effect is Effect.SAVEPOINT:
+            self.savepoint(name)
+        elif effect is Effect.RELEASE:
+            self.release(name)
+        elif effect is Effect.ROLLBACK_TO:
+            self.roll_back_to(name)
+        elif effect is Effect.LOCK:
+            self.has_locked |= not is_own_statement.get()
+        elif effect is Effect.SET_LEVEL and is_own_statement.get():
+            self.level = name
+
+    def note_error(self, error: BaseException) -> None:
+        """``error`` is the driver's. The application may catch it, and then see a commit succeed
+        that has only rolled back."""
+        if not self._is_mysql:
+            self.is_aborted |= is_postgresql_error(error)
+        elif error.args[:1] == (1213,):
+            # InnoDB has rolled back the whole transaction, to end a deadlock.
+            self._undo(0)
+
+    def note_write(self) -> None:
+        self.has_written = self._layers[-1].has_writes = True
+        for block in self._blocks():
+            if not block.is_muted:
+                self.add_writer(block)
+
+    def add_writer(self, block: Block) -> None:
+        """The rollback of any savepoint that is open now undoes this block."""
+        self._layers[-1].blocks.add(block)
+        block.has_written = True
+        block.transactions[self] = None
+
+    def _blocks(self) -> list[Block]:
+        return [it for it in (*running.get(), *self.lock_blocks) if it.is_running]
+
+    def _note_read(self) -> None:
+        self._snapshot_at = self._snapshot_at or tick()
+        for block in self._blocks():
+            if self._snapshot_at < block.locked_at:
+                block.stale_reads.add(self)
+
+    def savepoint(self, name: str, *, is_commit: bool = False) -> None:
+        self._layers.append(_Layer(name, is_commit))
+
+    def note_session_savepoint(self) -> None:
+        """The latest savepoint is what a session takes for its transaction."""
+        self._layers[-1].is_commit = True
+
+    def release(self, name: str) -> None:
+        depth = max(1, self._depth_of(name))
+        while len(self._layers) > depth:
+            ended, parent = self._layers.pop(), self._layers[-1]
+            parent.blocks |= ended.blocks
+            parent.has_commits |= ended.has_commits or (ended.is_commit and ended.has_writes)
+            parent.has_writes |= ended.has_writes and not ended.is_commit
+
+    def roll_back_to(self, name: str) -> None:
+        self.is_aborted = False
+        self._undo(self._depth_of(name))
+
+    def knows_savepoint(self, name: str) -> bool:
+        return self._depth_of(name) > 0
+
+    def _depth_of(self, name: str) -> int:
+        """A savepoint that is unknown is older than all that was seen."""
+        depths = range(len(self._layers) - 1, 0, -1)
+        return next((depth for depth in depths if self._layers[depth].name == name), 0)
+
+    def _undo(self, depth: int) -> None:
+        undone = self._layers[depth:]
+        self._layers[depth:] = [_Layer(undone[0].name, undone[0].is_commit)]
+        for block in set().union(*(layer.blocks for layer in undone)):
+            if not (block.is_running and any(block in layer.blocks for layer in self._layers)):
+                block.transactions.pop(self, None)
+            block.undone(self)
+
+    @property
+    def has_commits(self) -> bool:
+        """Whether it has writes that the application believes it has committed."""
+        return any(layer.has_commits for layer in self._layers)
+
+    @property
+    def has_bare_writes(self) -> bool:
+        """Whether it has any other writes."""
+        return any(layer.has_writes for layer in self._layers)
+
+    @property
+    def may_block_others(self) -> bool:
+        """Whether the holder of a lock could be waiting for its end."""
+        return self.has_written or self.has_locked or bool(self.locks)
+
+    def check_commit(self) -> None:
+        for check in self.checks:
+            check()
+
+    def on_end(self, callback: Callable[[bool], None]) -> None:
+        """The callback learns whether it has committed. It may run in a finalizer."""
+        self._on_end.append(callback)
+        if self.has_committed is not None:
+            self.end(has_committed=self.has_committed)
+
+    def end(self, *, has_committed: bool) -> None:
+        """Only the first call counts."""
+        if self.has_committed is None:
+            self.has_committed = has_committed and not self.is_aborted
+        for layer in self._layers:
+            while layer.blocks:
+                layer.blocks.pop().transactions.pop(self, None)
+        self.results, self.sessions, self.checks = {}, [], []
+        while self._on_end:
+            self._on_end.pop(0)(self.has_committed)
+
+
+def is_postgresql_error(error: BaseException | None) -> bool:
+    """Whether the server has raised this error of a driver, which aborts the transaction."""
+    fields = None if error is None else next(iter(error.args), None)
+    # pg8000 passes the fields of the server's message.
+    is_pg8000 = isinstance(fields, dict) and "C" in fields
+    return is_pg8000 or any(getattr(error, name, None) for name in ("sqlstate", "pgcode"))
+
+
+class Block:
+    """Learns in which open transactions some code writes."""
+
+    is_running = has_written = False
+    is_muted = False
+    """True while a session flushes only changes that were pending before the block."""
+    locked_at = 0
+    """When its lock was acquired, if it has one."""
+    _caller = 0
+
+    def __init__(self) -> None:
+        self.transactions: dict[OpenTransaction, None] = {}
+        """Those that are open and have its writes."""
+        self.stale_reads: set[OpenTransaction] = set()
+        self._before: weakref.WeakKeyDictionary[Session, dict[Hashable, object]] | None = None
+
+    def begin(self, sessions: list[Session]) -> None:
+        self.is_running, self._caller = True, caller()
+        running.set((*(it for it in running.get() if it.is_running), self))
+        for session in sessions:
+            self.watch(session)
+
+    def finish(self) -> None:
+        """A change that is still not flushed counts as a write."""
+        for session in self.changed_sessions():
+            session.add_writer(self)
+        self.is_running, self._before = False, None
+        for transaction in self.transactions.copy():
+            transaction.use()
+
+    def undone(self, transaction: OpenTransaction) -> None:
+        """Called when the rollback of a savepoint has undone some of its writes."""
+
+    def watch(self, session: Session, *, is_new: bool = False) -> None:
+        """Notes what is pending in a session before the block changes it. The session of another
+        task is left alone, because a flush could disturb that task."""
+        if not self.is_running or self._caller != caller():
+            return
+        if self._before is None:
+            self._before = weakref.WeakKeyDictionary()
+        if is_new or session not in self._before:
+            self._before[session] = {} if is_new else session.changes()
+
+    def has_only_earlier_changes(self, session: Session) -> bool:
+        before = None if self._before is None else self._before.get(session)
+        if not before:
+            return False
+        now = session.changes()
+        return bool(now) and now.keys() <= before.keys()
+
+    def changed_sessions(self) -> list[Session]:
+        """The sessions in which the block has added, changed or deleted an entity."""
+        watched = [] if self._before is None else list(self._before.items())
+        return [it for it, before in watched if it.changes().keys() - before.keys()]

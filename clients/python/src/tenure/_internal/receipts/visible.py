@@ -1,0 +1,56 @@
+"""Finds the open transactions around the running code."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import sys
+from contextvars import ContextVar
+from typing import Any
+
+from tenure._internal.receipts.open_transaction import OpenTransaction, Session, caller, used
+
+provided: ContextVar[tuple[Any, ...]] = ContextVar("tenure_provided_sessions", default=())
+"""The sessions that a dependency has given to the request's handler."""
+
+
+@functools.cache
+def _follower(library: str) -> Any:
+    # With an import statement, each user's type checker would read these libraries.
+    return importlib.import_module(f"tenure._internal.receipts.{library}_transactions")
+
+
+def follow_libraries() -> None:
+    """Follows the transactions of the libraries that the application has imported so far."""
+    if "sqlalchemy.orm" in sys.modules and hasattr(sys.modules["sqlalchemy"], "Connection"):
+        _follower("sqlalchemy")
+    if "django.db" in sys.modules and sys.modules["django"].VERSION >= (4, 2):
+        _follower("django").follow_open_connections()
+
+
+def near() -> list[OpenTransaction]:
+    """Also has the transactions of the task that has started the caller's."""
+    follow_libraries()
+    found = [it for it in used.get() if it.has_committed is None]
+    for session in provided.get():
+        found += [it for it in session.open_transactions() if it not in found]
+    return found
+
+
+def transactions() -> list[OpenTransaction]:
+    """The transactions that the caller is in."""
+    found = near()
+    if not found:
+        return found
+    own = [it for session in provided.get() for it in session.open_transactions()]
+    return [it for it in found if it.is_shared or it in own or caller() in it.users]
+
+
+def sessions(around: list[OpenTransaction]) -> list[Session]:
+    return [*provided.get(), *(session for it in around for session in it.sessions)]
+
+
+def shared_with_tasks(around: list[OpenTransaction]) -> object:
+    """What concurrent tasks or threads of the caller write through, or None."""
+    shared = [it for it in around if it.is_shared]
+    return next(iter(shared or provided.get()), None)

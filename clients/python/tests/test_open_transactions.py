@@ -1,0 +1,483 @@
+"""A lock or a ``once`` that has written in a transaction of Django or SQLAlchemy ends with it."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import subprocess
+import sys
+from functools import partial
+from typing import Any, Callable
+
+import pytest
+import sqlalchemy
+from django.db import connections, transaction
+from django.test import TestCase
+from sqlalchemy.exc import IntegrityError
+from sqlalchemy.orm import Session
+
+import tenure
+from cluster import PATIENCE, wait_for
+from tenure import InvalidArgument, Ran, ReceiptError, Replayed, receipts
+from test_exits import environment
+from test_fastapi_sessions import Order
+from test_receipts import (  # noqa: F401 - fixtures
+    Shop,
+    Undo,
+    engine,
+    execute,
+    lease,
+    on_postgresql,
+    on_sqlite,
+    shop,
+    with_django,
+    with_session,
+)
+
+on_mysql = pytest.mark.parametrize("engine", ["mysql"], indirect=True)
+READ = "SELECT count(*) FROM orders"
+
+
+def lock(shop: Shop, **options: Any) -> Any:
+    return shop.client.lock("accounts", shop.key, **options)
+
+
+def is_locked(shop: Shop) -> bool:
+    """Waits for a release that is under way, as any acquire of the same client does."""
+    try:
+        with shop.client.lease("accounts", shop.key):
+            return False
+    except tenure.AlreadyInProgress:
+        return True
+
+
+def is_complete(shop: Shop) -> bool:
+    return isinstance(shop.client.get("orders", shop.key), tenure.RecordComplete)
+
+
+def save(shop: Shop, value: int, **options: Any) -> tenure.Outcome[int]:
+    return shop.client.once("orders", shop.key, partial(shop.insert, shop.db, value), **options)
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_lock_is_held_until_its_writes_have_ended(shop: Shop, commits: bool) -> None:
+    with contextlib.suppress(Undo), shop.atomic():
+        # sqlite3 begins no transaction before a savepoint.
+        shop.insert(shop.db, 0)
+        with lock(shop), shop.atomic():
+            shop.insert(shop.db, 1)
+        assert is_locked(shop)
+        if not commits:
+            raise Undo
+    with lock(shop, timeout=0) as next_holder:
+        assert (next_holder.may_have_run, shop.rows()) == (False, [0, 1] if commits else [])
+
+
+@on_postgresql
+def test_a_lock_without_writes_ends_with_its_block(shop: Shop) -> None:
+    with shop.atomic():
+        shop.insert(shop.db, 1)
+        with lock(shop):
+            with shop.atomic():
+                execute(shop.db, READ)
+            with contextlib.suppress(Undo), shop.atomic():
+                shop.insert(shop.db, 2)
+                raise Undo
+        assert not is_locked(shop)
+
+
+@on_postgresql
+def test_a_block_that_fails_after_its_write_keeps_the_lock(shop: Shop) -> None:
+    def fail() -> None:
+        with lock(shop):
+            shop.insert(shop.db, 1)
+            raise Undo
+
+    with shop.atomic():
+        with pytest.raises(Undo):
+            fail()
+        assert is_locked(shop)
+    assert not is_locked(shop)
+
+
+@on_postgresql
+def test_only_a_finished_block_can_be_entered_again(shop: Shop) -> None:
+    with shop.atomic():
+        with lock(shop) as first:
+            shop.insert(shop.db, 1)
+        with lock(shop, timeout=0) as second:
+            assert second.token == first.token
+            with pytest.raises(tenure.AlreadyInProgress), lock(shop, timeout=0):
+                pass
+        assert is_locked(shop)
+    assert not is_locked(shop)
+
+
+@on_postgresql
+@with_session
+def test_a_commit_does_not_take_the_lock_from_a_later_block(shop: Shop) -> None:
+    with lock(shop):
+        shop.insert(shop.db, 1)
+    with lock(shop, timeout=0):
+        shop.db.commit()
+        assert is_locked(shop)
+    assert not is_locked(shop)
+
+
+@on_postgresql
+@with_session
+def test_a_session_cannot_commit_after_its_lock_is_lost(shop: Shop) -> None:
+    with lock(shop, lease=1) as held:
+        shop.insert(shop.db, 1)
+    shop.client.erase("accounts", shop.key, in_progress="delete")
+    assert held.lost.wait(PATIENCE)
+    with pytest.raises(tenure.LeaseLost):
+        shop.db.commit()
+    assert shop.rows() == []
+
+
+@on_postgresql
+@with_session
+def test_a_session_that_is_dropped_frees_its_lock(shop: Shop) -> None:
+    with lock(shop):
+        shop.insert(session := Session(shop.engine), 1)
+    assert is_locked(shop)
+    del session
+    gc.collect()
+    assert not is_locked(shop)
+
+
+@on_postgresql
+@pytest.mark.parametrize("earlier", ["write", "row lock", "lock"])
+def test_a_wait_that_may_be_a_deadlock_ends(shop: Shop, earlier: str) -> None:
+    shop.client.acquire("accounts", shop.key)
+    with shop.atomic():
+        if earlier == "row lock":
+            execute(shop.db, "SELECT * FROM orders WHERE false FOR UPDATE")
+        else:
+            with shop.client.lock("other", shop.key) if earlier == "lock" else shop.atomic():
+                shop.insert(shop.db, 1)
+        with pytest.raises(tenure.LockWaitExceeded), lock(shop, lease=1):
+            pass
+        with pytest.raises(tenure.AlreadyInProgress), lock(shop, timeout=0):
+            pass
+
+
+@on_postgresql
+def test_a_wait_after_a_read_and_an_empty_receipt_has_no_limit(shop: Shop) -> None:
+    with shop.atomic():
+        execute(shop.db, READ)
+        shop.run(bool)
+        shop.client.acquire("accounts", shop.key, lease=2)
+        with lock(shop, lease=1) as held:
+            assert held.may_have_run
+
+
+@on_mysql
+@pytest.mark.parametrize(
+    ("level", "before", "inside", "is_refused"),
+    [
+        ("REPEATABLE READ", READ, READ, True),
+        ("READ COMMITTED", READ, READ, False),
+        ("REPEATABLE READ", "SELECT 1", READ, False),
+        ("REPEATABLE READ", READ, f"{READ} FOR UPDATE", False),
+        ("REPEATABLE READ", READ, "SELECT 1", False),
+    ],
+)
+def test_a_write_after_a_stale_read_is_refused(
+    shop: Shop, level: str, before: str, inside: str, is_refused: bool
+) -> None:
+    with shop.atomic():
+        execute(shop.db, f"SET SESSION TRANSACTION ISOLATION LEVEL {level}")
+    with shop.atomic():
+        execute(shop.db, before)
+        with lock(shop):
+            execute(shop.db, inside)
+            with contextlib.suppress(tenure.StaleSnapshot):
+                shop.insert(shop.db, 1)
+    assert shop.rows() == ([] if is_refused else [1])
+
+
+@on_mysql
+@with_session
+def test_an_entity_that_is_changed_after_a_stale_read_is_refused(shop: Shop) -> None:
+    def deposit() -> None:
+        with lock(shop):
+            execute(shop.db, READ)
+            shop.db.add(Order(name=shop.key, value=1))
+
+    execute(shop.db, READ)
+    with pytest.raises(tenure.StaleSnapshot, match=r"read committed.*FOR UPDATE"):
+        deposit()
+
+
+def test_an_action_that_wrote_runs_again_after_a_rollback(
+    shop: Shop, caplog: pytest.LogCaptureFixture
+) -> None:
+    with contextlib.suppress(Undo), shop.atomic():
+        assert save(shop, 1) == Ran(1)
+        raise Undo
+    assert "runs the action again, with may_have_run" in caplog.text
+    with shop.atomic():
+        assert shop.once(lambda: shop.insert(shop.db, 1 + lease().may_have_run)) == Ran(2)
+        assert not is_complete(shop)
+    assert (save(shop, 3), shop.rows()) == (Replayed(2), [2])
+
+
+@on_postgresql
+@pytest.mark.parametrize(
+    ("statement", "join", "waits"),
+    [
+        (READ, None, False),
+        ("SELECT no_op()", None, True),
+        ("SELECT no_op()", False, False),
+        (READ, True, True),
+    ],
+)
+def test_what_makes_an_action_wait(shop: Shop, statement: str, join: Any, waits: bool) -> None:
+    def action() -> None:
+        with shop.atomic():
+            execute(shop.db, statement)
+
+    with contextlib.suppress(Undo), shop.atomic():
+        execute(shop.db, "CREATE FUNCTION no_op() RETURNS int LANGUAGE sql AS 'SELECT 1'")
+        shop.client.once("orders", shop.key, action, join=join)
+        assert is_complete(shop) != waits
+        raise Undo
+    assert shop.is_abandoned() == waits
+
+
+@on_postgresql
+def test_a_second_call_gets_the_pending_result(shop: Shop) -> None:
+    def first() -> int:
+        with pytest.raises(tenure.AlreadyInProgress):
+            save(shop, 2, fingerprint="a" * 16)
+        return shop.insert(shop.db, 1)
+
+    with shop.atomic():
+        shop.client.once("orders", shop.key, first, fingerprint="a" * 16)
+        assert save(shop, 3, fingerprint="A" * 16) == Replayed(1)
+        assert shop.client.once_many("orders", [shop.key], str, len)[0] == Replayed(1)
+        with pytest.raises(tenure.FingerprintMismatch):
+            save(shop, 4, fingerprint="b" * 16)
+    assert shop.rows() == [1]
+
+
+def test_only_a_savepoint_around_the_action_undoes_it(shop: Shop) -> None:
+    with shop.atomic():
+        with contextlib.suppress(Undo), shop.atomic():
+            save(shop, 1)
+            raise Undo
+        assert save(shop, 2) == Ran(2)
+        with contextlib.suppress(Undo), shop.atomic():
+            shop.insert(shop.db, 3)
+            raise Undo
+    assert (save(shop, 4), shop.rows()) == (Replayed(2), [2])
+
+
+@on_postgresql
+def test_a_commit_of_an_aborted_transaction_completes_nothing(shop: Shop) -> None:
+    with shop.atomic():
+        save(shop, 1)
+        with pytest.raises(Exception, match="division by zero"):
+            execute(shop.db, "SELECT 1 / 0")
+    assert (shop.is_abandoned(), shop.rows()) == (True, [])
+
+
+@on_postgresql
+@with_django
+def test_a_transaction_that_began_before_it_was_followed(shop: Shop) -> None:
+    with shop.atomic():
+        with contextlib.suppress(Undo), shop.atomic():
+            connections["default"].execute_wrappers.clear()
+            save(shop, 1)
+            raise Undo
+        assert save(shop, 2) == Ran(2)
+    assert (save(shop, 3), shop.rows()) == (Replayed(2), [2])
+
+
+@on_postgresql
+def test_a_session_that_began_before_it_was_followed(
+    engine: Any, cluster: Any, client: Any, key: str
+) -> None:
+    program = f"""
+import tenure
+client = tenure.Client({cluster.endpoints!r})
+from sqlalchemy import create_engine, text
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+class Base(DeclarativeBase): pass
+class Order(Base):
+    __tablename__ = "orders"
+    name: Mapped[str] = mapped_column(primary_key=True)
+with Session(create_engine({str(engine.url)!r})) as db:
+    db.execute(text("SELECT 1"))
+    client.once("orders", {key!r}, lambda: [db.add(Order(name="late")), db.flush()])
+"""
+    subprocess.run([sys.executable, "-c", program], env=environment(), check=True)
+    assert client.once("orders", key, lambda: lease().may_have_run) == Ran(True)
+
+
+@on_postgresql
+@with_django
+def test_the_transaction_of_a_test_case_holds_nothing_back(shop: Shop) -> None:
+    class Case(TestCase):  # type: ignore[misc]
+        def runTest(self) -> None:  # noqa: N802 - unittest's name
+            with transaction.atomic():
+                write_under_both(shop, shop.db)
+
+    outcome = Case().defaultTestResult()
+    Case.setUpClass()
+    Case()(outcome)
+    Case.tearDownClass()
+    Case.doClassCleanups()
+    assert (outcome.testsRun, outcome.errors, outcome.failures) == (1, [], [])
+
+
+def write_under_both(shop: Shop, db: Any) -> None:
+    with lock(shop):
+        shop.once(lambda: shop.insert(db, 1))
+    assert (is_locked(shop), is_complete(shop)) == (False, True)
+
+
+@on_postgresql
+@with_session
+@pytest.mark.parametrize("setup", ["around a test", "autocommit"])
+def test_a_session_that_never_commits_holds_nothing_back(shop: Shop, setup: str) -> None:
+    with shop.engine.connect() as connection, connection.begin():
+        bind = shop.engine.execution_options(isolation_level="AUTOCOMMIT")
+        with Session(connection if setup == "around a test" else bind) as session:
+            write_under_both(shop, session)
+
+
+def stored(shop: Shop) -> Order:
+    shop.db.expire_on_commit = False
+    shop.db.add(order := Order(name=shop.key, value=7))
+    shop.db.commit()
+    return order
+
+
+CHANGES: dict[str, Callable[[Session, Order], object]] = {
+    "add": lambda db, order: db.add(Order(name=order.name, value=1)),
+    "assign": lambda _, order: setattr(order, "value", 1),
+    "delete": lambda db, order: db.delete(order),
+}
+
+
+@on_postgresql
+@with_session
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("has_begun", [False, True])
+def test_a_changed_entity_is_a_write(shop: Shop, change: str, has_begun: bool) -> None:
+    order = stored(shop)
+    if has_begun:
+        shop.db.add(Order(name=shop.key, value=2))
+    with lock(shop):
+        shop.once(partial(CHANGES[change], shop.db, order))
+    assert [*shop.db.new, *shop.db.dirty, *shop.db.deleted] == []
+    assert (is_locked(shop), is_complete(shop)) == (True, False)
+    shop.db.rollback()
+    assert (is_locked(shop), shop.is_abandoned()) == (False, True)
+
+
+@on_postgresql
+@with_session
+def test_a_lock_does_not_flush_an_entity_that_is_not_finished(shop: Shop) -> None:
+    with lock(shop):
+        shop.db.add(order := Order(name=shop.key))
+    order.value = 1
+    assert is_locked(shop)
+    shop.db.commit()
+    assert (is_locked(shop), shop.rows()) == (False, [1])
+
+
+@on_postgresql
+@with_session
+@pytest.mark.parametrize("reads", [False, True])
+def test_changes_that_were_pending_before_the_action_do_not_count(shop: Shop, reads: bool) -> None:
+    stored(shop).value = 8
+    shop.db.add(Order(name=shop.key, value=1))
+    shop.once(lambda: reads and shop.db.query(Order).count())
+    assert (is_complete(shop), bool(shop.db.new)) == (True, not reads)
+
+
+@on_postgresql
+@with_session
+def test_an_action_that_commits_is_not_held_back_by_a_later_read(shop: Shop) -> None:
+    shop.once(lambda: shop.db.refresh(stored(shop)))
+    assert is_complete(shop)
+
+
+@on_postgresql
+@with_session
+def test_a_flush_that_fails_abandons(shop: Shop) -> None:
+    execute(shop.db, "CREATE TEMP TABLE orders (name text, value int CHECK (value > 1))")
+    with pytest.raises(IntegrityError):
+        shop.once(lambda: shop.db.add(Order(name=shop.key, value=1)))
+    assert shop.is_abandoned()
+
+
+@on_postgresql
+@with_session
+def test_a_consumed_message_is_done_only_after_the_commit(shop: Shop) -> None:
+    consume = partial(shop.client.consume, "orders", shop.key, partial(shop.insert, shop.db, 1))
+    assert consume() == tenure.Consumed(ran=True, recorded=False)
+    shop.db.rollback()
+    assert consume().ran
+    shop.db.commit()
+    wait_for(partial(is_complete, shop), "the record is complete")
+
+
+@on_postgresql
+@with_session
+def test_a_lock_and_an_action_end_with_the_receipt_around_them(shop: Shop) -> None:
+    def body(db: Any) -> None:
+        with lock(shop):
+            shop.once(lambda: shop.insert(db, 1))
+        assert is_locked(shop)
+        raise Undo
+
+    with pytest.raises(Undo):
+        receipts.transaction(shop.engine, "outer", shop.key, body)
+    assert (is_locked(shop), shop.is_abandoned()) == (False, True)
+
+
+@on_postgresql
+@with_session
+def test_a_receipt_refuses_a_transaction_that_began_by_itself(shop: Shop) -> None:
+    execute(shop.db, READ)
+    with pytest.raises(InvalidArgument, match="join=True"):
+        shop.order(1)
+    shop.once(lambda: lease().transaction(shop.db, lambda db: shop.insert(db, 2), join=True))
+    shop.db.commit()
+    assert shop.rows() == [2]
+
+
+@on_postgresql
+@with_session
+@pytest.mark.parametrize("failure", ["no table", "no connection", "result", "open transaction"])
+def test_a_caught_failure_of_a_receipt_blocks_the_complete(shop: Shop, failure: str) -> None:
+    def action() -> None:
+        with contextlib.suppress(Exception):
+            lease().transaction(**{"db": shop.engine, "body": bool, **causes[failure]})
+
+    missing = sqlalchemy.create_engine(shop.engine.url.set(database="missing"))
+    causes: dict[str, dict[str, Any]] = {
+        "no table": {"schema": "pg_catalog"},
+        "no connection": {"db": missing},
+        "result": {"body": lambda _: object()},
+        "open transaction": {"db": shop.db},
+    }
+    execute(shop.db, READ)
+    with pytest.raises((ReceiptError, InvalidArgument, sqlalchemy.exc.OperationalError)):
+        shop.once(action)
+    assert shop.is_abandoned()
+
+
+@on_sqlite
+def test_an_action_may_handle_an_error_of_its_body(shop: Shop) -> None:
+    def action() -> str:
+        with contextlib.suppress(ZeroDivisionError):
+            lease().transaction(shop.db, lambda _: 1 / 0)
+        return "declined"
+
+    assert [shop.once(action), shop.once(action)] == [Ran("declined"), Replayed("declined")]
