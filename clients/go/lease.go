@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -331,7 +332,7 @@ func (l *Lease) endNow(ctx context.Context, err error, isCut bool) *LeaseLostErr
 	isPastMaxHold := over != nil && over.Reason == reasonMaxHold
 	ending := chooseEnding(facts{
 		grant: l.grant, err: err, isCut: isCut, isKept: over != nil && !isPastMaxHold || l.isKept,
-		isPastMaxHold: isPastMaxHold, onError: l.options.onError, hasReceipt: len(l.steps) > 0, isLock: l.options.isLock,
+		isPastMaxHold: isPastMaxHold, onError: l.options.onError, hasReceipt: slices.ContainsFunc(l.steps, step.mayHaveReceipt), isLock: l.options.isLock,
 	})
 	left := l.safeUntil - clock.Now()
 	if isPastMaxHold {

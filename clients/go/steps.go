@@ -5,19 +5,22 @@ import (
 	"slices"
 )
 
-// A step is what a lease remembers of the transactions under one step name. With neither field set,
-// none of them has had an effect.
+// A step is what a lease remembers of the transactions under one step name. Without isTaken and
+// blocker, none of them has had an effect.
 type step struct {
 	name    string
 	isTaken bool  // one is running or has committed
 	blocker error // why the record must not be completed
+	failure error // as blocker, for a receipt that has failed without an effect
 }
+
+func (s step) mayHaveReceipt() bool { return s.isTaken || s.blocker != nil }
 
 var errStillRunning = fmt.Errorf("%w: a transaction is still running", ErrReceipt)
 
 // ReceiptErr returns the error of a [Transaction] that prevents the record from being completed,
-// such as a commit whose outcome is unknown, or nil. A successful retry of the same step clears it.
-// It is also not nil while a transaction is running.
+// such as a missing table or a commit whose outcome is unknown, or nil. A successful retry of the
+// same step clears it. It is also not nil while a transaction is running.
 func (l *Lease) ReceiptErr() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -29,6 +32,11 @@ func (l *Lease) blocker() error {
 	for _, s := range l.steps {
 		if s.blocker != nil {
 			return s.blocker
+		}
+	}
+	for _, s := range l.steps {
+		if s.failure != nil {
+			return s.failure
 		}
 	}
 	return nil
@@ -48,7 +56,7 @@ func (l *Lease) beginStep(name string) (step, error) {
 	case before.isTaken:
 		return before, invalid("step", "%q is already used under this lease: name a further transaction with WithStep", name)
 	}
-	l.steps = append(slices.DeleteFunc(l.steps, before.hasSameName), step{name, true, errStillRunning})
+	l.steps = append(slices.DeleteFunc(l.steps, before.hasSameName), step{name: name, isTaken: true, blocker: errStillRunning})
 	return before, nil
 }
 
@@ -56,7 +64,7 @@ func (l *Lease) endStep(s step) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.steps = slices.DeleteFunc(l.steps, s.hasSameName)
-	if s.isTaken || s.blocker != nil {
+	if s.mayHaveReceipt() || s.failure != nil {
 		l.steps = append(l.steps, s)
 	}
 }

@@ -46,9 +46,10 @@ var fingerprintForm = regexp.MustCompile(`^[0-9A-Fa-f]{16,128}$`)
 // body returns an error or panics, or if ctx ends.
 //
 // Transact does not complete the record: [Once] or the middleware does that afterwards. With
-// [Client.Lease] or [Client.Hold], call [Lease.Complete] yourself. After [ErrFingerprintMismatch],
-// [ErrInProgress] or a commit whose outcome is unknown, the record cannot be completed until a
-// retry succeeds, even if the action ignores the error: see [Lease.ReceiptErr].
+// [Client.Lease] or [Client.Hold], call [Lease.Complete] yourself. After any failure of the receipt
+// itself, such as [ErrReceipt], [ErrInProgress] or a commit whose outcome is unknown, the record
+// cannot be completed until a retry succeeds, even if the action ignores the error: see
+// [Lease.ReceiptErr].
 func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
 	var none T
 	switch {
@@ -128,11 +129,13 @@ func commitOnce[T, Tx any](ctx context.Context, t *transaction, db Adapter[Tx], 
 	for range claimTries {
 		var existing *receipts.Row
 		var refusal error // of the claim
+		var isBodysFailure bool
 		failure, commit := db.run(ctx, t.options.isolation, func(own Tx, tx receipts.Tx) (err error) {
 			if existing, refusal = table.Claim(ctx, tx, t.claim); refusal != nil || existing != nil {
 				return errNotClaimed
 			}
 			if value, err = body(ctx, own); err != nil {
+				isBodysFailure = true
 				return err
 			}
 			return storeReceipt(ctx, t, tx, value)
@@ -145,12 +148,14 @@ func commitOnce[T, Tx any](ctx context.Context, t *transaction, db Adapter[Tx], 
 		case table.failure(refusal) == receipts.Conflict, errors.Is(refusal, sql.ErrNoRows):
 			continue
 		default:
-			return none, table.explain(refusal)
+			return none, t.fail(table.explain(refusal))
 		}
 		if existing != nil {
 			err = t.replay(existing, &value)
 		} else if err = failure; err == nil {
 			err = t.conclude(commit)
+		} else if !isBodysFailure && table.failure(err) != receipts.Conflict {
+			err = t.fail(err)
 		}
 		if err != nil {
 			return none, err
@@ -242,7 +247,13 @@ func (t *transaction) conclude(commit error) error {
 	return t.block(commit)
 }
 
-func (t *transaction) markCommitted() { t.step.isTaken, t.step.blocker = true, nil }
+func (t *transaction) markCommitted() { t.step = step{name: t.step.name, isTaken: true} }
+
+// fail keeps the record from being completed, although the transaction has had no effect.
+func (t *transaction) fail(err error) error {
+	t.step.failure = err
+	return err
+}
 
 func (t *transaction) block(err error) error {
 	t.step.blocker = err

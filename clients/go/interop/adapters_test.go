@@ -68,6 +68,28 @@ func TestABodyThatRollsBackInSQLLeavesNoReceipt(t *testing.T) {
 	})
 }
 
+func TestAnIgnoredFailureOfTheReceiptBlocksTheComplete(t *testing.T) {
+	sound := databases()["pgx"].Adapter()
+	missing := sound
+	missing.Schema = "missing"
+	for name, test := range map[string]struct {
+		db    tenure.Adapter[*sql.Tx]
+		value any
+	}{
+		"no table":          {missing, 1},
+		"unstorable result": {sound, make(chan int)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			lease := hold(t)
+			_, err := tenure.Transact(t.Context(), lease, test.db, func(context.Context, *sql.Tx) (any, error) { return test.value, nil })
+			is(t, err, tenure.ErrReceipt)
+			is(t, lease.ReceiptErr(), tenure.ErrReceipt)
+			must(write(lease, databases()["pgx"], 2))
+			equal(t, lease.ReceiptErr(), nil)
+		})
+	}
+}
+
 func TestAFaultyAdapterDoesNotTurnAFailureIntoASuccess(t *testing.T) {
 	type body = func(*sql.Tx) error
 	sound, lost := databases()["pgx"].Adapter(), errors.New("no response")
@@ -77,7 +99,7 @@ func TestAFaultyAdapterDoesNotTurnAFailureIntoASuccess(t *testing.T) {
 		isBlocked   bool
 	}{
 		"it swallows the error": {func(run func(body) error, f body) error { run(f); return nil }, errStock, false},
-		"it does nothing":       {func(func(body) error, body) error { return nil }, nil, false},
+		"it does nothing":       {func(func(body) error, body) error { return nil }, nil, true},
 		"its commit is unknown": {func(run func(body) error, f body) error { run(f); return lost }, nil, true},
 		"it tries again": {func(run func(body) error, f body) error {
 			run(func(tx *sql.Tx) error { f(tx); return lost })
