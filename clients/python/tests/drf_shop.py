@@ -269,6 +269,16 @@ class Requests(TransactionTestCase):
             response = self.post(lambda _: 1 / 0, "other")
         assert (redirect.called, response.status_code, Group.objects.count()) == (True, 500, 1)
 
+    def test_an_exception_handler_may_redirect_if_nothing_was_written(self) -> None:
+        def redirect(*_: Any) -> Any:
+            transaction.set_rollback(True)
+            return Response(status=302)
+
+        view = {"perform_create": mock.Mock(side_effect=KeyError)}
+        with mock.patch.dict(connection.settings_dict, ATOMIC_REQUESTS=True):
+            with mock.patch.multiple(Groups, **view, get_exception_handler=lambda _: redirect):
+                assert self.post().status_code == 302
+
     def test_a_joined_once_follows_the_request_and_its_savepoints(self) -> None:
         def write(response: Any) -> Any:
             client.once(self.key, 1, lambda: Group.objects.create(name="joined").pk, join=True)

@@ -31,7 +31,7 @@ def test_django_rest_framework(cluster: Cluster) -> None:
     environment["PYTHONPATH"] = str(Path(__file__).parents[1] / "src")
     program = [sys.executable, str(Path(__file__).with_name("drf_shop.py"))]
     ran = subprocess.run(program, env=environment, capture_output=True, text=True, check=False)
-    assert (ran.returncode, "Ran 18 tests" in ran.stderr) == (0, True), ran.stderr
+    assert (ran.returncode, "Ran 19 tests" in ran.stderr) == (0, True), ran.stderr
 
 
 @contextlib.asynccontextmanager

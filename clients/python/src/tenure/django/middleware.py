@@ -214,7 +214,9 @@ class _View:
         # Django REST Framework handles exceptions within the view, and marks the response.
         self.has_raised |= getattr(response, "exception", False) is True
         self.is_broken |= self._connection.needs_rollback
-        self.is_rolled_back |= self.has_raised and self._has_undone_writes
+        if self.has_raised:
+            # Without a write, as before a redirect to a login page, the rollback has lost nothing.
+            self.is_rolled_back = self._has_undone_writes
         cookies = [("set-cookie", cookie.OutputString()) for cookie in response.cookies.values()]
         reply = Reply(response.status_code, [*response.items(), *cookies], body)
         require_whole(request.method, reply, self._limit)
