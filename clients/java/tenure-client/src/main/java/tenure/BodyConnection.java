@@ -14,9 +14,8 @@ import java.util.concurrent.locks.ReentrantReadWriteLock;
 import java.util.stream.Stream;
 
 /**
- * A body's view of a connection that Tenure has checked out. It ends with the body, so that a
- * thread which the body left behind cannot write after the rollback, or in the next borrower's
- * transaction.
+ * A body's view of its connection. It ends with the body, so that a thread which the body left
+ * behind cannot write after the rollback, or in the next borrower's transaction.
  */
 final class BodyConnection {
   /** These methods send no query. {@code cancel} must reach a query that {@link #end} waits for. */

@@ -54,7 +54,7 @@ final class Consumption {
             });
     trace = cluster.trace();
     Ambient transaction = TransactionProvider.INSTALLED.ambient();
-    if (transaction == Ambient.OPEN) {
+    if (transaction == Ambient.OPEN || transaction == Ambient.UNREPORTED) {
       throw new InvalidArgumentException(
           null,
           "consume was called inside a transaction, whose commit could fail after the message is"

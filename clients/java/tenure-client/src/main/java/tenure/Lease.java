@@ -463,6 +463,10 @@ public final class Lease implements Leased, AutoCloseable {
     return holding.steps;
   }
 
+  boolean isKept() {
+    return holding.state().phase() == LeaseState.Phase.KEPT;
+  }
+
   int slot() {
     return slot;
   }

@@ -8,7 +8,6 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.function.Supplier;
-import tenure.internal.sql.TransactionProvider;
 
 /**
  * Takes an action's result to its record: encodes it, waits for a transaction that its receipts
@@ -171,13 +170,6 @@ final class LeaseResult {
   private void joinIfAsked() {
     if (Boolean.TRUE.equals(options.join)) {
       holding.steps.joinTransaction(holding.name.scope());
-    } else if (options.join == null
-        && !holding.steps.isUsed()
-        && TransactionProvider.INSTALLED.isInRequest()) {
-      cluster.warnings.log(
-          "once completes its record before the request's transaction commits: set"
-              + " Options.join(true) if its action writes through that transaction, and join(false)"
-              + " otherwise");
     }
   }
 

@@ -4,11 +4,16 @@ import static java.util.Objects.requireNonNull;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
+import java.util.concurrent.TimeUnit;
 import tenure.internal.Defaults;
 import tenure.internal.Time;
+import tenure.internal.sql.OpenTransaction;
+import tenure.internal.sql.TransactionProvider;
 
 /** One call of {@code lock}, from its first acquire to its release. */
 final class LockCall {
@@ -81,11 +86,30 @@ final class LockCall {
         && (seen instanceof LeaseLostException || ReceiptFallback.isOutage(seen));
   }
 
-  <T, X extends Throwable> T run(HeldLock.Call<T, X> block) throws X {
+  /** Takes the lock, unless this thread's transaction has it already, and runs the block. */
+  static <T, X extends Throwable> T run(
+      Cluster cluster, Name name, LockOptions options, HeldLock.Call<T, X> block) throws X {
+    requireNonNull(options, "options");
+    Optional<TransactionLock> held = TransactionLock.find(cluster, name);
+    return held.isPresent()
+        ? held.get().run(lease -> block.run(new HeldLock(lease)))
+        : new LockCall(cluster, name, options).run(block);
+  }
+
+  private <T, X extends Throwable> T run(HeldLock.Call<T, X> block) throws X {
+    Optional<OpenTransaction> transaction =
+        TransactionProvider.INSTALLED.open().filter(it -> !it.isOfTest());
+    if (options.waitsForever()) {
+      avoidDeadlock(transaction);
+    }
     Lease lease = Futures.await(granted, false, this::leave);
+    Action<T, X> action = held -> block.run(begin(held));
     T value;
     try {
-      value = Perform.blocking(lease, held -> block.run(begin(held)));
+      if (transaction.filter(OpenTransaction::mayWrite).isPresent()) {
+        return new TransactionLock(lease, transaction.get()).run(action);
+      }
+      value = Perform.blocking(lease, action);
     } catch (LeaseLostException lost) {
       if (!isRetried(lost)) {
         throw lost;
@@ -94,6 +118,23 @@ final class LockCall {
     }
     lease.end(Cause.LEFT);
     return unlessLost(lease, value);
+  }
+
+  /** Ends the wait after one lease, if the lock's holder could be waiting for this transaction. */
+  private void avoidDeadlock(Optional<OpenTransaction> transaction) {
+    boolean holdsLock = TransactionLock.isAnyFinished();
+    if (transaction.isEmpty() && !holdsLock) {
+      return;
+    }
+    Duration lease = options.ofAcquire().lease;
+    CompletableFuture<Boolean> isAnswered =
+        granted
+            .handle((held, error) -> true)
+            .completeOnTimeout(false, Time.nanos(lease), TimeUnit.NANOSECONDS);
+    if (!Futures.await(isAnswered, false, this::leave)
+        && (holdsLock || transaction.get().mayHoldRowLocks())) {
+      cancel(new LockWaitExceededException(name, lease));
+    }
   }
 
   <T> CompletableFuture<T> runAsync(HeldLock.Call<? extends CompletionStage<T>, Exception> block) {

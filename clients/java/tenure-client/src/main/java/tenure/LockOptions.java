@@ -39,7 +39,7 @@ public final class LockOptions {
    * tries once without waiting. If the lock is still held after this time, the call throws {@link
    * InProgressException}. In an outage, it throws {@link UnavailableException} or {@link
    * OutcomeUnknownException} after this time plus the client's timeout. A call without a limit
-   * waits through outages.
+   * waits through outages, except in a transaction: see {@link LockWaitExceededException}.
    */
   public LockOptions timeout(Duration timeout) {
     return new LockOptions(options, Time.checked("timeout", timeout), limit, holder);

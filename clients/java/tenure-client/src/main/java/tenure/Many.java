@@ -25,6 +25,7 @@ final class Many<I, T> {
 
   private final Cluster cluster;
   private final Codec<T> codec;
+  private final Options options;
   private final String trace;
 
   /** The first item with each name. */
@@ -112,7 +113,7 @@ final class Many<I, T> {
     cluster.checkOpen();
     this.cluster = cluster;
     this.codec = requireNonNull(codec, "codec");
-    Options options = requireNonNull(given, "options").returnEarly(false);
+    options = requireNonNull(given, "options").returnEarly(false);
     trace = cluster.trace();
     Map<Name, Entry> firsts = new HashMap<>();
     for (I item : items.list) {
@@ -151,6 +152,7 @@ final class Many<I, T> {
 
   Outcomes<T> each(Action.ForItem<I, T> action) {
     Futures.checkInterrupt();
+    JoinedResults.checkChosen(options);
     try {
       while (next < entries.size()) {
         await(claimAhead());
@@ -212,6 +214,7 @@ final class Many<I, T> {
   }
 
   Outcomes<T> together(Action.ForAll<I, List<T>> action) {
+    JoinedResults.checkChosen(options);
     try {
       Futures.checkInterrupt();
       await(claimAll());

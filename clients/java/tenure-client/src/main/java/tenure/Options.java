@@ -200,8 +200,10 @@ public final class Options {
    * Returns a copy that sets whether a blocking {@code once} inside a Spring transaction stores its
    * result only after that transaction commits. This needs Tenure's Spring Boot starter. After a
    * rollback, nothing is then stored, and the action can run again. Use true if the action writes
-   * through the transaction, and false for another side effect, such as an email. The default is
-   * false. Leaving the option unset logs a warning inside an HTTP request that has a receipt.
+   * through the transaction, and false for another side effect, such as an email. An action with
+   * its own receipt needs true. There is no default: inside a transaction that is not read-only,
+   * {@code once}, {@code onceMany} and {@code onceTogether} throw a {@link RefusedException} with
+   * the code {@code join_required} until you choose.
    */
   public Options join(boolean join) {
     return with(copy -> copy.join = join);

@@ -9,6 +9,7 @@ import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import tenure.internal.Enclosing;
 import tenure.internal.Time;
@@ -37,11 +38,17 @@ final class Perform {
   }
 
   static <T, X extends Throwable> T blocking(Lease lease, Action<T, X> action) throws X {
+    return blocking(lease, action, lease::end);
+  }
+
+  /** {@code end} ends the lease of an action that gives no value. */
+  static <T, X extends Throwable> T blocking(Lease lease, Action<T, X> action, Consumer<Cause> end)
+      throws X {
     try {
       Futures.checkInterrupt();
       lease.check();
     } catch (TenureException error) {
-      lease.end(Cause.NOT_BEGUN);
+      end.accept(Cause.NOT_BEGUN);
       throw error;
     }
     T value;
@@ -50,7 +57,7 @@ final class Perform {
       value = run(action, List.of(lease));
     } catch (Throwable error) {
       boolean wasCancelled = watchdog.end();
-      lease.end(error);
+      end.accept(Cause.of(error, Thread.currentThread().isInterrupted()));
       if (wasCancelled && Cause.of(error) == Cause.CUT_OFF && lease.lossAtEnd() != null) {
         // The caller has not interrupted anything, and must learn why its action stopped.
         LeaseLostException lost = lease.lossAtEnd().copy();
@@ -62,7 +69,7 @@ final class Perform {
     watchdog.end();
     if (Results.isUnstarted(value)) {
       // The action's own body has run, and may have done more than to make this value.
-      lease.end(Cause.CUT_OFF);
+      end.accept(Cause.CUT_OFF);
       throw Results.unstarted();
     }
     return value;

@@ -45,6 +45,9 @@ final class ReceiptCall<Tx, T> {
   private boolean isClaimed;
   private T value;
 
+  /** Whether an error is that of the application's own work, which the action may handle. */
+  private boolean isInBody;
+
   /** The state in which the call leaves its step. */
   private ReceiptSteps.State state;
 
@@ -69,6 +72,12 @@ final class ReceiptCall<Tx, T> {
     state = steps.start(key.step());
     try {
       return claim();
+    } catch (Throwable error) {
+      boolean isOfReceipt = !isInBody || error instanceof ReceiptException;
+      if (isOfReceipt && state == null) {
+        state = ReceiptSteps.Failed.of(error);
+      }
+      throw error;
     } finally {
       steps.set(key.step(), state);
     }
@@ -87,17 +96,21 @@ final class ReceiptCall<Tx, T> {
         if (!isClaimed && isRetryable(error)) {
           continue;
         }
-        if (isClaimed
-            && transaction.hasReturned()
-            && !Set.of(Failure.CONFLICT, Failure.CONSTRAINT).contains(classify(error))) {
-          state =
-              new Blocked(
-                  new ReceiptException("the outcome of the commit is unknown", error), false);
+        if (isClaimed && transaction.hasReturned()) {
+          // A conflict or a constraint at the commit concerns the body's writes.
+          isInBody = Set.of(Failure.CONFLICT, Failure.CONSTRAINT).contains(classify(error));
+          if (!isInBody) {
+            state =
+                new Blocked(
+                    new ReceiptException("the outcome of the commit is unknown", error), false);
+          }
         }
         throw error;
       }
       if (isClaimed) {
-        succeeded(attempt);
+        if (!isForgotten()) {
+          succeeded(attempt);
+        }
         return value;
       }
       if (found.isPresent()) {
@@ -112,10 +125,15 @@ final class ReceiptCall<Tx, T> {
   private Optional<Row> work(Session<Tx> db) throws SQLException {
     table = ReceiptTable.of("database", adapter.dialect(db.transaction()), options.schema);
     outer = adapter.join(db.transaction()).orElse(null);
+    if (state == Progress.COMMITTED) {
+      // A request replaces its own receipt.
+      table.delete(db, key);
+    }
     isClaimed = table.claim(db, key, fingerprint, attempt, Math.max(1, Time.millis(options.wait)));
     if (!isClaimed) {
       return table.read(db, key);
     }
+    isInBody = true;
     adapter.runBody(
         db.transaction(),
         () -> {
@@ -125,13 +143,22 @@ final class ReceiptCall<Tx, T> {
             throw new AdapterCall.Carrier(error);
           }
         });
+    isInBody = false;
     if (!table.store(db, key, attempt, encode(value))) {
       throw block(
           new ReceiptException(
               "the receipt is gone: the body has rolled back the transaction, or changed the row",
               null));
     }
+    if (isForgotten()) {
+      table.delete(db, key);
+    }
     return Optional.empty();
+  }
+
+  /** Whether the writes commit without the receipt. */
+  private boolean isForgotten() {
+    return value == null && key.step().equals(ReceiptOptions.REQUEST_STEP);
   }
 
   /**

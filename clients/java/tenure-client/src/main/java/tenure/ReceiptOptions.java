@@ -22,7 +22,7 @@ public final class ReceiptOptions {
 
   private static final ReceiptOptions DEFAULTS =
       new ReceiptOptions(
-          "", Duration.ofSeconds(5), null, Transaction.DEFAULT_ISOLATION, Set.of(), false);
+          "", Duration.ofSeconds(5), null, Transaction.DEFAULT_ISOLATION, Set.of(), true);
 
   final String step;
   final Duration wait;
@@ -58,7 +58,9 @@ public final class ReceiptOptions {
   /**
    * Returns a copy for the receipt (a row in {@code tenure_receipts}) in which a middleware stores
    * a whole HTTP response. That receipt has a reserved step name, so it never collides with the
-   * handler's own receipts.
+   * handler's own receipts. If the body returns null, its writes commit without a receipt. A second
+   * transaction on the same lease replaces the receipt, as for an error page that is rendered
+   * later.
    */
   public ReceiptOptions wholeRequest() {
     return new ReceiptOptions(REQUEST_STEP, wait, schema, isolation, equivalents, guardsConnection);
@@ -123,13 +125,12 @@ public final class ReceiptOptions {
 
   /**
    * Returns a copy that sets whether the body's JDBC connection and its statements fail as soon as
-   * the body has ended. Turn this on if the body shares the connection with other threads. By
-   * default they work until the connection is closed, so a late statement after a rollback could
-   * commit.
+   * the body has ended. The default is true, so that a thread which the body has left running
+   * cannot commit a statement after a rollback.
    *
    * <p>A guarded connection is a proxy: use {@link Connection#unwrap} instead of a cast. The
-   * connection that {@code unwrap} returns is not guarded. The option applies only to a transaction
-   * that the client itself begins on a {@code DataSource}.
+   * connection that {@code unwrap} returns is not guarded. The option does not apply to a {@link
+   * ReceiptAdapter}.
    */
   public ReceiptOptions guardConnection(boolean guards) {
     return new ReceiptOptions(step, wait, schema, isolation, equivalents, guards);

@@ -46,10 +46,7 @@ record ReceiptOwner(Name name, String fingerprint, ReceiptSteps steps, ResultEnc
       throws SQLException {
     requireNonNull(body, "body");
     ReceiptAdapter.Body<JdbcAdapter.Handle, T, Throwable> guarded =
-        handle ->
-            !receipt.guardsConnection || handle.transaction().outer().isPresent()
-                ? body.run(handle.connection())
-                : BodyConnection.run(handle.connection(), body);
+        handle -> run(body, handle.connection(), receipt);
     var adapter = JdbcAdapter.of(database, requireNonNull(receipt, "receipt").isolation);
     return new ReceiptCall<>(this, adapter, codec, receipt, guarded).run();
   }
@@ -59,15 +56,23 @@ record ReceiptOwner(Name name, String fingerprint, ReceiptSteps steps, ResultEnc
       throws SQLException {
     requireNonNull(body, "body");
     if (!JdbcTransaction.isIdle(requireNonNull(connection, "connection"))) {
-      throw new InvalidArgumentException(
-          "connection",
-          "must be in auto-commit mode and outside a transaction, which could roll back after the"
-              + " record is complete; or pass a DataSource");
+      throw steps.refuse(
+          requireNonNull(receipt, "receipt").step,
+          new InvalidArgumentException(
+              "connection",
+              "must be in auto-commit mode and outside a transaction, which could roll back after"
+                  + " the record is complete; or pass a DataSource"));
     }
     int isolation = requireNonNull(receipt, "receipt").isolation;
-    ReceiptAdapter.Body<JdbcAdapter.Handle, T, Throwable> adapted = handle -> body.run(connection);
+    ReceiptAdapter.Body<JdbcAdapter.Handle, T, Throwable> adapted =
+        handle -> run(body, connection, receipt);
     var adapter = new JdbcAdapter(() -> JdbcTransaction.begin(connection, isolation));
     return new ReceiptCall<>(this, adapter, codec, receipt, adapted).run();
+  }
+
+  private static <T> T run(
+      TransactionBody<T, ?> body, Connection connection, ReceiptOptions receipt) throws Throwable {
+    return receipt.guardsConnection ? BodyConnection.run(connection, body) : body.run(connection);
   }
 
   <Tx, T> T transaction(
@@ -77,8 +82,10 @@ record ReceiptOwner(Name name, String fingerprint, ReceiptSteps steps, ResultEnc
       ReceiptAdapter.Body<Tx, T, ?> body)
       throws SQLException {
     if (requireNonNull(receipt, "receipt").isolation != Transaction.DEFAULT_ISOLATION) {
-      throw new InvalidArgumentException(
-          "isolation", "an adapter begins the transaction, so set the level there");
+      throw steps.refuse(
+          receipt.step,
+          new InvalidArgumentException(
+              "isolation", "an adapter begins the transaction, so set the level there"));
     }
     return new ReceiptCall<>(this, database, codec, receipt, body).run();
   }

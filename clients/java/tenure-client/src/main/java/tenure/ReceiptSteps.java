@@ -19,6 +19,16 @@ final class ReceiptSteps {
   /** {@code wasPending}: the step had succeeded in a caller's transaction, which did not commit. */
   record Blocked(RuntimeException error, boolean wasPending) implements State {}
 
+  /** The receipt itself has failed, and has certainly written nothing. */
+  record Failed(RuntimeException error) implements State {
+    static Failed of(Throwable error) {
+      return new Failed(
+          error instanceof ReceiptException own
+              ? own
+              : new ReceiptException("the receipt has failed, so its writes are missing", error));
+    }
+  }
+
   /** Stands for the writes of an action with {@link Options#join}. It has no row. */
   private static final String JOINED_STEP = "\u001fjoined";
 
@@ -28,6 +38,8 @@ final class ReceiptSteps {
   /** The failure at the time of closing. A step that commits later does not clear it. */
   private RuntimeException closedWith;
 
+  private boolean wasUsed;
+
   private Runnable deferred;
 
   /** Returns the previous state, which is null for a new step. */
@@ -35,7 +47,9 @@ final class ReceiptSteps {
     if (isClosed) {
       throw new InvalidArgumentException("lease", "its action has ended");
     }
-    if (states.get(step) instanceof Progress) {
+    boolean replacesResponse =
+        step.equals(ReceiptOptions.REQUEST_STEP) && states.get(step) == Progress.COMMITTED;
+    if (states.get(step) instanceof Progress && !replacesResponse) {
       throw new InvalidArgumentException(
           "step",
           "this lease has used \"" + step + "\" already; give each receipt its own step name");
@@ -48,9 +62,11 @@ final class ReceiptSteps {
     Runnable due;
     synchronized (this) {
       states.compute(step, (name, previous) -> state);
-      if (state == null && step.equals(ReceiptOptions.REQUEST_STEP)) {
-        // The request has rolled back as a whole, with the receipts of its handler.
-        states.values().removeIf(other -> other instanceof Blocked blocked && blocked.wasPending);
+      if (state instanceof Blocked blocked
+          && blocked.wasPending
+          && states.get(ReceiptOptions.REQUEST_STEP) == Progress.RUNNING) {
+        // The request's own receipt decides what is stored, and its handler may roll back.
+        states.remove(step);
       }
       if (deferred == null || isPending()) {
         return;
@@ -59,6 +75,12 @@ final class ReceiptSteps {
       deferred = null;
     }
     due.run();
+  }
+
+  /** A call was refused before it could start its step. Returns the error. */
+  synchronized RuntimeException refuse(String step, RuntimeException error) {
+    states.putIfAbsent(step, Failed.of(error));
+    return error;
   }
 
   /** The caller's transaction, in which the step was pending, has ended. */
@@ -78,6 +100,7 @@ final class ReceiptSteps {
   /** The action has ended, so no step may start. */
   synchronized void close() {
     isClosed = true;
+    wasUsed = isUsed();
     closedWith = failure().orElse(null);
   }
 
@@ -117,8 +140,10 @@ final class ReceiptSteps {
     return deferred != null;
   }
 
+  /** Whether a receipt exists, or may. */
   synchronized boolean isUsed() {
-    return closedWith != null || !states.isEmpty();
+    return (wasUsed && closedWith != null)
+        || !states.values().stream().allMatch(Failed.class::isInstance);
   }
 
   synchronized Optional<RuntimeException> failure() {
@@ -128,6 +153,9 @@ final class ReceiptSteps {
     for (State state : states.values()) {
       if (state instanceof Blocked blocked) {
         return Optional.of(blocked.error);
+      }
+      if (state instanceof Failed failed) {
+        return Optional.of(failed.error);
       }
     }
     // The request's own transaction encloses all that asks for a failure.

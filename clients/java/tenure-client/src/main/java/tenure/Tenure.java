@@ -88,6 +88,8 @@ public final class Tenure implements AutoCloseable {
    * manual takeover policy, the key stays blocked until an operator resolves it: see {@link
    * Options#onError}. The action can also run again after a crash: see {@link Lease#mayHaveRun}.
    *
+   * @throws RefusedException inside a Spring transaction that is not read-only, unless {@link
+   *     Options#join} is set
    * @throws LeaseLostException if the lease was lost before the action started, or the action threw
    *     an exception such as {@code InterruptedException} because {@link Options#maxHold}
    *     interrupted it
@@ -108,13 +110,22 @@ public final class Tenure implements AutoCloseable {
 
   private <T, X extends Throwable> Outcome<T> runOnce(
       Name name, Codec<T> codec, Options options, Action<T, X> action) throws X {
+    JoinedResults.checkChosen(requireNonNull(options, "options"));
+    Optional<JoinedResults.Result> pending = JoinedResults.find(cluster, name);
+    if (pending.isPresent()) {
+      return new Outcome<>(pending.get().replay(codec, options.fingerprint), true);
+    }
     Leased leased = tryLease(name, options);
     if (leased instanceof Replay replay) {
       return new Outcome<>(replay.value(codec), true);
     }
     Lease lease = Claim.leaseOf(leased);
     T value = Perform.blocking(lease, action);
-    lease.awaitRecorded(lease.save(codec, value, true), value);
+    CompletableFuture<Payload> saved = lease.save(codec, value, true);
+    lease.awaitRecorded(saved, value);
+    if (lease.steps().isDeferred()) {
+      JoinedResults.add(lease, options.fingerprint, saved.join());
+    }
     return new Outcome<>(value, false);
   }
 
@@ -297,6 +308,10 @@ public final class Tenure implements AutoCloseable {
    * exception leaves it for an operator. If the lock is lost, the thread is interrupted; that
    * interrupt is cleared before this method ends.
    *
+   * <p>Inside a Spring transaction that is not read-only, the lock is held until that transaction
+   * ends, and a later block in the transaction enters it at once. See also {@link
+   * LockWaitExceededException} and {@link StaleSnapshotException}.
+   *
    * @throws InProgressException if another caller still holds the lock after {@link
    *     LockOptions#timeout}
    * @throws LeaseLostException if the lock was lost while the block ran, unless the block throws an
@@ -347,7 +362,7 @@ public final class Tenure implements AutoCloseable {
     return tracker.call(
         () -> {
           Futures.checkInterrupt();
-          return new LockCall(cluster, name, options).run(tracked);
+          return LockCall.run(cluster, name, options, tracked);
         });
   }
 

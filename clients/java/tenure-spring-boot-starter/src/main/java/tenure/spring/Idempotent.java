@@ -107,8 +107,8 @@ public @interface Idempotent {
   /**
    * The isolation level of the SQL transaction that commits the method's writes with its receipt.
    * If you set a level, joining an open transaction with a lower level throws. In a transaction
-   * that the receipt opens, so does a nested {@code @Transactional} method that asks for a higher
-   * level. The default is the database's level. Requires {@code receipt = true}.
+   * that the receipt opens, a nested transaction that asks for a higher level always throws. The
+   * default is the database's level. Requires {@code receipt = true}.
    */
   Isolation isolation() default Isolation.DEFAULT;
 

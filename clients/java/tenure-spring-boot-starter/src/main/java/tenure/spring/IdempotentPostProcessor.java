@@ -4,6 +4,7 @@ import java.lang.reflect.Method;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.aop.framework.AopProxyUtils;
@@ -11,6 +12,7 @@ import org.springframework.aop.framework.autoproxy.AbstractBeanFactoryAwareAdvis
 import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.aop.support.annotation.AnnotationMatchingPointcut;
+import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.ConfigurableBeanFactory;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -20,6 +22,7 @@ import org.springframework.core.MethodClassKey;
 import org.springframework.core.MethodIntrospector;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.core.annotation.AnnotationUtils;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.util.ReflectionUtils.MethodFilter;
 import org.springframework.util.function.SingletonSupplier;
 import tenure.CallTracker;
@@ -62,8 +65,9 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
   /**
    * Sets whether beans of Spring's JDBC and JPA transaction managers are replaced with subclasses
    * that report when a transaction joins an HTTP request's receipt transaction. The starter needs
-   * those reports to warn of a lowered isolation level, and to discard unsaved JPA changes. The
-   * default is false.
+   * those reports to roll back a single transaction of a handler, to refuse a higher isolation
+   * level, and to discard unsaved JPA changes. By default, managers are replaced only if a bean has
+   * an {@link Idempotent} method with a receipt.
    */
   public void setWatchesManagers(boolean watches) {
     watchesManagers = watches;
@@ -82,9 +86,26 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
 
   private Object watched(Object bean, String beanName) {
     // Spring refuses to replace a bean that a circular reference has injected already.
-    return watchesManagers && Libraries.HAS_JDBC && !injectedEarly.contains(beanName)
+    return bean instanceof PlatformTransactionManager
+            && Libraries.HAS_JDBC
+            && !injectedEarly.contains(beanName)
+            && (watchesManagers || declaresReceipts())
         ? WatchedManagers.watch(bean)
         : bean;
+  }
+
+  /** Reads the bean definitions, because a manager is created before the beans that use it. */
+  private boolean declaresReceipts() {
+    MethodFilter hasReceipt =
+        method -> {
+          var annotation = AnnotatedElementUtils.findMergedAnnotation(method, Idempotent.class);
+          return annotation != null && annotation.receipt();
+        };
+    return beans instanceof ListableBeanFactory all
+        && Stream.of(all.getBeanDefinitionNames())
+            .map(name -> all.getType(name, false))
+            .filter(type -> type != null && !type.getName().startsWith("org.springframework."))
+            .anyMatch(type -> !MethodIntrospector.selectMethods(type, hasReceipt).isEmpty());
   }
 
   @Override

@@ -1,6 +1,7 @@
 package tenure.spring;
 
 import java.sql.SQLException;
+import java.util.Optional;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -8,8 +9,8 @@ import tenure.internal.spring.AmbientTransaction;
 import tenure.internal.spring.JoinedAction;
 import tenure.internal.spring.Libraries;
 import tenure.internal.spring.ManagedDataSource;
-import tenure.internal.spring.TransactionGuard;
 import tenure.internal.sql.JdbcTransaction;
+import tenure.internal.sql.OpenTransaction;
 import tenure.internal.sql.Transaction;
 import tenure.internal.sql.TransactionProvider;
 
@@ -32,8 +33,13 @@ public final class SpringTransactionProvider implements TransactionProvider {
   }
 
   @Override
-  public boolean isInRequest() {
-    return Libraries.HAS_JDBC && TransactionGuard.isInRequest();
+  public Optional<OpenTransaction> open() {
+    return AmbientTransaction.open();
+  }
+
+  @Override
+  public boolean mayWrite() {
+    return AmbientTransaction.mayWrite();
   }
 
   @Override

@@ -51,8 +51,6 @@ final class CompleteSetupTest {
         initialize-schema: always
         idempotency:
           receipt: true
-          rollback-on-error: true
-          discard-unsaved-changes: true # only with JPA
       """;
 
   private static final HttpClient HTTP =

@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import example.store.Purchase;
 import example.store.Purchases;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -24,7 +25,9 @@ import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.mock.web.MockHttpServletRequest;
+import org.springframework.mock.web.MockHttpServletResponse;
 import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.test.web.servlet.request.MockMvcRequestBuilders;
 import org.springframework.test.web.servlet.setup.MockMvcBuilders;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -34,6 +37,7 @@ import org.springframework.web.bind.annotation.PathVariable;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RestController;
 import org.springframework.web.filter.UrlHandlerFilter;
+import org.springframework.web.servlet.mvc.method.annotation.RequestMappingHandlerMapping;
 import tenure.Action;
 import tenure.Lease;
 import tenure.Name;
@@ -41,7 +45,9 @@ import tenure.ReceiptOptions;
 import tenure.StoredRecord;
 import tenure.Tenure;
 import tenure.spring.autoconfigure.TenureAutoConfiguration;
+import tenure.spring.web.EndpointFilter;
 import tenure.spring.web.IdempotencyFilter;
+import tenure.spring.web.IdempotentEndpoint;
 import tenure.testing.Fault;
 import tenure.testing.Operation;
 
@@ -59,7 +65,6 @@ final class ExistingApplicationTest extends InStore {
           exclude:                      # routes that issue credentials
             - /login
             - /auth/*
-          discard-unsaved-changes: true # for receipts with JPA
       """;
 
   private static final Action<Object, Exception> SAYS_IF_PROTECTED = lease -> lease != null;
@@ -202,7 +207,7 @@ final class ExistingApplicationTest extends InStore {
 
   @ParameterizedTest
   @ValueSource(booleans = {true, false})
-  void aTemplateThatGetsALowerIsolationLevelIsReported(boolean isJpa, CapturedOutput log) {
+  void aTemplateThatWouldGetALowerIsolationLevelIsRefused(boolean isJpa) {
     application
         .withBean(
             PlatformTransactionManager.class,
@@ -219,25 +224,17 @@ final class ExistingApplicationTest extends InStore {
                   .isInstanceOf(isJpa ? JpaTransactionManager.class : JdbcTransactionManager.class);
               var template = new TransactionTemplate(bean);
               template.setIsolationLevel(TransactionDefinition.ISOLATION_SERIALIZABLE);
-              // The warning is logged once per method.
-              Action<Object, Exception> handler =
-                  isJpa
-                      ? lease -> template.execute(status -> "jpa")
-                      : lease -> template.execute(status -> "jdbc");
+              Action<Object, Exception> handler = lease -> template.execute(status -> "paid");
               var filter = filter(client).transactionManager(() -> bean);
               var serializable =
                   ReceiptOptions.defaults().isolation(TransactionDefinition.ISOLATION_SERIALIZABLE);
               handler.run(null);
-              send(filter.receiptOptions(serializable).build(), request(key), handler);
-              assertThat(log).doesNotContain("TransactionTemplate");
+              assertThat(send(filter.receiptOptions(serializable).build(), request(key), handler))
+                  .isEqualTo("200 paid");
 
               filter.receiptOptions(ReceiptOptions.defaults());
-              for (String other : List.of(key + 1, key + 2)) {
-                assertThat(send(filter.build(), request(other), handler)).startsWith("200");
-              }
-              assertThat(log)
-                  .containsOnlyOnce("TransactionTemplate in " + getClass().getName())
-                  .contains("needs the isolation level SERIALIZABLE");
+              assertThatThrownBy(() -> send(filter.build(), request(key + 1), handler))
+                  .hasMessageContaining("needs the isolation level SERIALIZABLE");
             });
   }
 
@@ -273,7 +270,7 @@ final class ExistingApplicationTest extends InStore {
   }
 
   @Test
-  void aHandlersRedirectIsReportedAndARoutersIsNot(CapturedOutput log) throws Exception {
+  void aHandlersRedirectFailsAndARoutersDoesNot(CapturedOutput log) throws Exception {
     var router =
         UrlHandlerFilter.trailingSlashHandler("/**")
             .redirect(HttpStatus.TEMPORARY_REDIRECT)
@@ -285,29 +282,45 @@ final class ExistingApplicationTest extends InStore {
     for (String path : List.of("/", "a", "b")) {
       var request =
           MockMvcRequestBuilders.post("/signup/" + key + path).header("Idempotency-Key", key);
-      assertThat(mvc.perform(request).andReturn().getResponse().getStatus()).isEqualTo(307);
-      assertThat(log.toString().contains("rolled back")).isEqualTo(!path.equals("/"));
+      assertThat(mvc.perform(request).andReturn().getResponse().getStatus())
+          .isEqualTo(path.equals("/") ? 307 : 500);
     }
-    assertThat(log).containsOnlyOnce("the handler of /signup/{name} responded with 307");
+    assertThat(log).contains("respond with 303");
     assertThat(rows()).isZero();
   }
 
-  @ParameterizedTest
-  @CsvSource({"true, '', true", "true, true, false", "true, false, false", "false, '', false"})
-  void receiptsWithJpaAskForAChoiceAtStartup(
-      boolean hasReceipt, String choice, boolean warns, CapturedOutput log) {
+  @RestController
+  record Annotated() {
+    @PostMapping("/annotated")
+    @IdempotentEndpoint(receipt = "true")
+    void create() {}
+  }
+
+  @Test
+  void anEndpointsReceiptDiscardsUnsavedChangesWithoutAProperty() {
+    var factory = ((JpaTransactionManager) manager).getEntityManagerFactory();
+    var entities = SharedEntityManagerCreator.createSharedEntityManager(factory);
+    long id = purchases.add(key);
     application
-        .withBean(
-            JpaTransactionManager.class,
-            () ->
-                new JpaTransactionManager(
-                    ((JpaTransactionManager) manager).getEntityManagerFactory()))
-        .withPropertyValues(
-            "tenure.idempotency.service=shop",
-            "tenure.idempotency.receipt=" + hasReceipt,
-            "tenure.idempotency.discard-unsaved-changes=" + choice)
-        .run(context -> assertThat(context).hasNotFailed());
-    assertThat(log.toString().contains("shop: JPA entities stay managed")).isEqualTo(warns);
+        .withBean(JpaTransactionManager.class, () -> new JpaTransactionManager(factory))
+        .withBean(RequestMappingHandlerMapping.class)
+        .withBean(Annotated.class)
+        .withPropertyValues("tenure.idempotency.service=shop")
+        .run(
+            context -> {
+              var response = new MockHttpServletResponse();
+              context
+                  .getBean(EndpointFilter.class)
+                  .doFilter(
+                      post("/annotated", "ada"),
+                      response,
+                      (request, held) -> {
+                        assertThat(entities.isJoinedToTransaction()).isTrue();
+                        entities.find(Purchase.class, id).cents = 7;
+                      });
+              assertThat(response.getStatus()).isEqualTo(200);
+            });
+    assertThat(entities.find(Purchase.class, id).cents).isEqualTo(100);
   }
 
   @Test
@@ -319,9 +332,9 @@ final class ExistingApplicationTest extends InStore {
             .withBean(JpaTransactionManager.class, () -> new JpaTransactionManager(factory) {})
             .withPropertyValues(
                 "tenure.idempotency.service=shop", "tenure.idempotency.receipt=true");
-    custom.run(context -> assertThat(context).hasNotFailed());
+    custom.run(context -> assertThat(context).getFailure().hasMessageContaining("cannot watch"));
     custom
-        .withPropertyValues("tenure.idempotency.discard-unsaved-changes=true")
-        .run(context -> assertThat(context).getFailure().hasMessageContaining("cannot watch"));
+        .withPropertyValues("tenure.idempotency.discard-unsaved-changes=false")
+        .run(context -> assertThat(context).hasNotFailed());
   }
 }

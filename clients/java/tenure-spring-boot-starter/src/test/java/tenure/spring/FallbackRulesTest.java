@@ -23,6 +23,8 @@ import tenure.testing.Fault;
 
 /** The fallback is never worse than no fallback, and a long outage does not tie up the service. */
 final class FallbackRulesTest extends InStore {
+  private static final Options UNJOINED = Options.defaults().join(false);
+
   private final CountDownLatch firstMayEnd = new CountDownLatch(1);
   @AutoClose private Tenure own;
   private IdempotencyFilter filter;
@@ -118,14 +120,14 @@ final class FallbackRulesTest extends InStore {
             lease -> {
               // The other client's own timeout is much longer.
               Tenure patient = CLUSTER.client(settings -> settings.timeout(Duration.ofHours(1)));
-              assertThatThrownBy(() -> patient.once(Name.of("early", key), inner -> {}))
+              assertThatThrownBy(() -> patient.once(Name.of("early", key), UNJOINED, inner -> {}))
                   .hasMessageContaining("longer than the client's timeout");
-              assertThatThrownBy(() -> own.once(mail, inner -> {}))
+              assertThatThrownBy(() -> own.once(mail, UNJOINED, inner -> {}))
                   .isInstanceOf(UnavailableException.class)
                   .hasMessageContaining("longer than the client's timeout");
               assertThat(buy(filter, key + 2)).startsWith("503").contains("too_many_running");
 
-              Options explicit = Options.defaults().timeout(Duration.ofMillis(100));
+              Options explicit = UNJOINED.timeout(Duration.ofMillis(100));
               assertThatThrownBy(() -> own.once(mail, explicit, inner -> {}))
                   .hasMessageNotContaining("longer than");
               assertThatThrownBy(threads.submit(() -> own.once(mail, outside -> {}))::get)
@@ -137,7 +139,8 @@ final class FallbackRulesTest extends InStore {
                   .forever()
                   .until(
                       () ->
-                          catchThrowable(() -> patient.once(Name.of("late", key), inner -> {}))
+                          catchThrowable(
+                                  () -> patient.once(Name.of("late", key), UNJOINED, inner -> {}))
                               == null);
               return "sent";
             });

@@ -64,7 +64,10 @@ final class FallbackTest extends InStore {
               lease.check();
               assertThatThrownBy(lease::token).isInstanceOf(UnavailableException.class);
               assertThatThrownBy(lease::release).isInstanceOf(UnavailableException.class);
-              assertThatThrownBy(() -> client.once(Name.of("mail", key), mail -> {}))
+              assertThatThrownBy(
+                      () ->
+                          client.once(
+                              Name.of("mail", key), Options.defaults().join(false), mail -> {}))
                   .hasMessageContaining("storage_full");
               // The limit is 1, and nested calls do not count.
               return lease.transaction(

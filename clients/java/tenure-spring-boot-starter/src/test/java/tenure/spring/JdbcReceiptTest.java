@@ -83,12 +83,6 @@ final class JdbcReceiptTest {
         .value();
   }
 
-  private void guarded(TransactionBody<Integer, Exception> body) throws Exception {
-    ReceiptOptions options = ReceiptOptions.defaults().guardConnection(true);
-    CLIENT.once(
-        name, lease -> lease.transaction(database, Codec.json(Integer.class), options, body));
-  }
-
   private Integer withoutLease(Name given, String fingerprint) throws SQLException {
     return Receipts.transaction(
         database, given, fingerprint, Integer.class, connection -> db.update(insert));
@@ -150,7 +144,8 @@ final class JdbcReceiptTest {
   }
 
   @Test
-  void theConnectionKeepsItsClassAndFailsAfterTheCall() throws Exception {
+  void anUnguardedConnectionKeepsItsClassAndFailsAfterTheCall() throws Exception {
+    ReceiptOptions unguarded = ReceiptOptions.defaults().guardConnection(false);
     try (var pool = new HikariDataSource()) {
       pool.setDataSource(database);
       pool.setMaximumPoolSize(2);
@@ -164,7 +159,11 @@ final class JdbcReceiptTest {
               throw new IOException();
             };
         assertThatThrownBy(
-                () -> CLIENT.once(name, lease -> lease.transaction(source, Integer.class, body)))
+                () ->
+                    CLIENT.once(
+                        name,
+                        lease ->
+                            lease.transaction(source, Codec.json(Integer.class), unguarded, body)))
             .isInstanceOf(IOException.class);
         try (Connection next = source.getConnection()) {
           assertThat(given.join()).hasSameClassAs(next);
@@ -194,7 +193,7 @@ final class JdbcReceiptTest {
               });
           throw new IOException();
         };
-    assertThatThrownBy(() -> guarded(body)).isInstanceOf(IOException.class);
+    assertThatThrownBy(() -> underLease(body)).isInstanceOf(IOException.class);
     assertThat(rows()).isZero();
     assertThat(late.join()).hasMessage("the receipt's transaction has ended");
   }
@@ -225,7 +224,7 @@ final class JdbcReceiptTest {
               });
           return 1;
         };
-    assertThatThrownBy(() -> guarded(body)).hasMessageContaining("did not wait for");
+    assertThatThrownBy(() -> underLease(body)).hasMessageContaining("did not wait for");
     assertThat(rows()).isZero();
   }
 

@@ -1,10 +1,14 @@
 package tenure.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.mockito.Mockito.spy;
 
+import example.store.Purchases;
+import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import java.util.function.UnaryOperator;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.framework.ProxyFactory;
@@ -13,7 +17,9 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.support.TransactionTemplate;
 import tenure.spring.autoconfigure.TenureAutoConfiguration;
 
@@ -55,6 +61,50 @@ final class KeptManagerTest extends InStore {
               writeAndRollBack(kept);
               writeAndRollBack(context.getBean(PlatformTransactionManager.class));
               assertThat(rows()).isZero();
+            });
+  }
+
+  @Test
+  void aRequestRefusesTheKeptManagerInsteadOfDiscardingItsChanges() {
+    var kept = new JpaTransactionManager(factory);
+    new ApplicationContextRunner()
+        .withConfiguration(AutoConfigurations.of(TenureAutoConfiguration.class))
+        .withBean(PlatformTransactionManager.class, () -> kept)
+        .withPropertyValues(
+            "tenure.endpoints=" + InShop.CLUSTER.endpoints().get(0),
+            "tenure.idempotency.receipt=true")
+        .run(
+            context -> {
+              var bean = context.getBean(PlatformTransactionManager.class);
+              var filter = filter(client).transactionManager(() -> bean).build();
+              var template = new TransactionTemplate(kept);
+              assertThatThrownBy(
+                      () -> send(filter, request(key), lease -> template.execute(status -> 1)))
+                  .hasMessageContaining("inject the bean");
+            });
+  }
+
+  @Test
+  void aMethodsReceiptRefusesATemplatesHigherLevelWithoutTheFilter() {
+    new ApplicationContextRunner()
+        .withConfiguration(AutoConfigurations.of(TenureAutoConfiguration.class))
+        .withBean(PlatformTransactionManager.class, () -> new JpaTransactionManager(factory))
+        .withBean(
+            EntityManager.class,
+            () -> SharedEntityManagerCreator.createSharedEntityManager(factory))
+        .withBean(Purchases.class)
+        .withPropertyValues("tenure.endpoints=" + InShop.CLUSTER.endpoints().get(0))
+        .run(
+            context -> {
+              var template =
+                  new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+              template.setIsolationLevel(TransactionDefinition.ISOLATION_SERIALIZABLE);
+              Purchases service = context.getBean(Purchases.class);
+              assertThatThrownBy(
+                      () ->
+                          service.once(
+                              key, new Purchases.Order(1), () -> template.execute(status -> 1L)))
+                  .hasMessageContaining("SERIALIZABLE");
             });
   }
 

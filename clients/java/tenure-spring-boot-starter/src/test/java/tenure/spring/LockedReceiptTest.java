@@ -287,7 +287,7 @@ final class LockedReceiptTest {
         Name.of(scope, "a"),
         null,
         inspecting,
-        BRIEF.guardConnection(true),
+        BRIEF,
         connection -> {
           connections.add(connection);
           statements.add(connection.createStatement());

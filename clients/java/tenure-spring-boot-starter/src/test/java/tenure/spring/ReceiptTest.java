@@ -24,7 +24,6 @@ import java.sql.SQLException;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.Callable;
@@ -35,15 +34,12 @@ import javax.sql.DataSource;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.test.context.SpringBootTest;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.boot.test.web.server.LocalServerPort;
 import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DataAccessResourceFailureException;
@@ -55,20 +51,20 @@ import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.mock.web.MockHttpServletRequest;
-import org.springframework.mock.web.MockHttpServletResponse;
+import org.springframework.orm.jpa.support.OpenEntityManagerInViewInterceptor;
 import org.springframework.test.annotation.DirtiesContext;
 import org.springframework.test.context.DynamicPropertyRegistry;
 import org.springframework.test.context.DynamicPropertySource;
 import org.springframework.test.context.TestPropertySource;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.support.DefaultTransactionStatus;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.web.context.request.ServletWebRequest;
 import org.springframework.web.server.ResponseStatusException;
 import tenure.Codec;
 import tenure.FingerprintMismatchException;
@@ -81,6 +77,7 @@ import tenure.ReceiptContract;
 import tenure.ReceiptException;
 import tenure.ReceiptOptions;
 import tenure.Receipts;
+import tenure.StaleSnapshotException;
 import tenure.Tenure;
 import tenure.TransactionBody;
 import tenure.internal.sql.JdbcAdapter;
@@ -163,6 +160,26 @@ final class ReceiptTest {
     OnMariadb() {
       super("mysql");
     }
+
+    @Test
+    void anEntityThatALocksBlockChangesFromAStaleSnapshotIsNotWritten() {
+      warehouse.add(key);
+      Consumer<TransactionStatus> readAndChange =
+          status -> {
+            hasStock();
+            client.lock(Name.of("stocks", key), lock -> entities.find(Stock.class, key).items++);
+          };
+      var request = new ServletWebRequest(new MockHttpServletRequest());
+      var view = new OpenEntityManagerInViewInterceptor();
+      view.setEntityManagerFactory(entities.getEntityManagerFactory());
+      view.preHandle(request);
+      try {
+        assertThatThrownBy(() -> within("jpa", readAndChange))
+            .isInstanceOf(StaleSnapshotException.class);
+      } finally {
+        view.afterCompletion(request, null);
+      }
+    }
   }
 
   /** The pool has one connection, so a test fails if anything needs a second. */
@@ -178,6 +195,8 @@ final class ReceiptTest {
         "tenure.idempotency.service=ledger"
       })
   abstract static class Cases {
+    private static final Options JOINED = Options.defaults().join(true);
+
     final String key = UUID.randomUUID().toString();
     final Booking booking = new Booking(key, 1200);
     private final Name name = Name.of("bookings", key);
@@ -187,8 +206,8 @@ final class ReceiptTest {
     @Autowired Stocks stocks;
     @Autowired Warehouse warehouse;
     @Autowired private HikariDataSource pool;
-    @Autowired private Tenure client;
-    @Autowired private EntityManager entities;
+    @Autowired Tenure client;
+    @Autowired EntityManager entities;
     @Autowired private BeanFactory beans;
     @LocalServerPort private int port;
 
@@ -299,7 +318,8 @@ final class ReceiptTest {
       Codec<Double> codec = Codec.json(Double.class);
       switch (wrapper) {
         case "method" -> assertThat(ledger.book(booking)).isEqualTo(ledger.book(booking));
-        case "once" -> assertThat(client.once(name, Double.class, this::transact).value()).isOne();
+        case "once" ->
+            assertThat(client.once(name, Double.class, JOINED, this::transact).value()).isOne();
         case "guard" -> {
           try (Lease lease = client.lease(name)) {
             lease.record(codec, transact(lease));
@@ -307,8 +327,7 @@ final class ReceiptTest {
         }
         default -> {
           var items = Items.of(List.of(name), same -> same);
-          var outcomes =
-              client.onceMany(items, codec, Options.defaults(), (item, lease) -> transact(lease));
+          var outcomes = client.onceMany(items, codec, JOINED, (item, lease) -> transact(lease));
           assertThat(outcomes.committable()).isZero();
         }
       }
@@ -526,12 +545,11 @@ final class ReceiptTest {
     }
 
     @Test
-    @ExtendWith(OutputCaptureExtension.class)
-    void anIsolationLevelIsNeverLoweredSilently(CapturedOutput log) {
+    void anIsolationLevelIsNeverLoweredSilently() {
       Runnable service = () -> warehouse.serializable(this::write);
       String problem = "Warehouse.serializable needs the isolation level SERIALIZABLE";
-      ledger.atDefaultLevel(key + 1, () -> warehouse.serializable(() -> {}));
-      assertThat(log).contains(problem);
+      assertThatThrownBy(() -> ledger.atDefaultLevel(key + 1, service))
+          .hasMessageContaining(problem);
       assertThatThrownBy(() -> ledger.readCommitted(key, service))
           .isInstanceOf(IllegalTransactionStateException.class)
           .hasMessageContaining(problem);
@@ -705,15 +723,15 @@ final class ReceiptTest {
       "error page, 409",
       "redirect, 302",
       "own receipt, 200",
-      "own receipt and refusal, 402"
+      "own receipt and refusal, 402",
+      "caught rollback, 200"
     })
-    void aStoredResponseIsTheReceiptAndARefusalHasNoEffect(String name, int status)
-        throws Exception {
+    void aStoredResponseCommitsWithTheHandlersWrites(String name, int status) throws Exception {
       stocks.ending = ending(name);
       HttpResponse<String> first = postAndThen();
       assertThat(first.statusCode()).isEqualTo(status);
-      assertThat(hasStock()).isEqualTo(status < 400);
-      assertThat(rows()).isEqualTo(name.equals("own receipt") ? 1 : 0);
+      assertThat(hasStock()).isTrue();
+      assertThat(rows()).isEqualTo(name.startsWith("own receipt") ? 1 : 0);
       assertOnlyTheReceiptReplays(first, "/stocks/" + key + "/then");
     }
 
@@ -723,7 +741,6 @@ final class ReceiptTest {
       "unavailable, 503, later",
       "too large, 500, exceeds the limit",
       "declined, 500, declined its response",
-      "caught rollback, 500, was rolled back",
       "late exception, 500, was rolled back",
       "asynchronous, 500, Internal",
       "forward, 500, Internal"
@@ -740,64 +757,6 @@ final class ReceiptTest {
       stocks.ending = (request, response) -> "done";
       assertThat(postAndThen().body()).isEqualTo("done");
       assertThat(hasStock()).isTrue();
-    }
-
-    @Test
-    void aSuccessAfterARollbackToASavepointIsAnError() throws Exception {
-      TransactionTemplate nested = template("jdbc");
-      nested.setPropagationBehavior(TransactionDefinition.PROPAGATION_NESTED);
-      var filter =
-          IdempotencyFilter.builder(client, "nested")
-              .principal(request -> "ada")
-              .receipt(true)
-              .transactionManager(nested::getTransactionManager)
-              .build();
-      var request = new MockHttpServletRequest("POST", "/");
-      request.addHeader("Idempotency-Key", key);
-      var response = new MockHttpServletResponse();
-
-      filter.doFilter(
-          request,
-          response,
-          (same, held) ->
-              nested.executeWithoutResult(
-                  status -> {
-                    write();
-                    status.setRollbackOnly();
-                  }));
-
-      assertThat(response.getContentAsString()).contains("its transaction was rolled back");
-      assertThat(InShop.state(client, filter.nameOf("ada", key))).isEqualTo(State.ABANDONED);
-    }
-
-    @Test
-    void aRefusalYieldsToTheSuccessOfAPausedHolder() throws Exception {
-      stocks.ending = (request, response) -> "paid";
-      postAndThen();
-      Map<String, Object> receipt =
-          db.queryForMap("select * from tenure_receipts r where r.key = ?", key);
-      db.update("delete from tenure_receipts where attempt = ?", receipt.get("attempt"));
-      db.update("delete from stock where id = ?", key);
-      expireRecords();
-
-      var pausedHolder =
-          new TransactionSynchronization() {
-            @Override
-            public void afterCompletion(int status) {
-              new JdbcTemplate(unpooled())
-                  .update(
-                      "insert into tenure_receipts values (?, ?, ?, ?, ?, ?, ?, ?, ?)",
-                      receipt.values().toArray());
-            }
-          };
-      stocks.ending =
-          (request, response) -> {
-            TransactionSynchronizationManager.registerSynchronization(pausedHolder);
-            throw new ResponseStatusException(HttpStatus.CONFLICT);
-          };
-      HttpResponse<String> second = postAndThen();
-      assertThat(second.statusCode() + " " + second.body()).isEqualTo("200 paid");
-      assertOnlyTheReceiptReplays(second, "/stocks/" + key + "/then");
     }
 
     @Test

@@ -90,7 +90,7 @@ final class RequestTransactionTest extends InStore {
   }
 
   @Test
-  void aJoinedOnceIsCompletedWithItsRequest(CapturedOutput log) throws Exception {
+  void aJoinedOnceIsCompletedWithItsRequest() throws Exception {
     Tenure own = InShop.CLUSTER.client();
     Name name = Name.of("inner", key);
     var filter = filter(client).build();
@@ -111,24 +111,13 @@ final class RequestTransactionTest extends InStore {
     assertThat(send(filter, request(key), handler)).startsWith("200");
     assertThat(InShop.state(client, name)).isEqualTo(State.COMPLETE);
     assertThat(rows()).isOne();
-
-    send(
-        filter,
-        request(key + 1),
-        lease -> own.once(Name.of("mail", key), Options.defaults().join(false), mail -> {}));
-    assertThat(log).doesNotContain("Options.join");
-    for (String other : List.of(key + 2, key + 3)) {
-      send(filter, request(other), lease -> own.once(Name.of("mail", other), mail -> {}));
-    }
-    assertThat(log).containsOnlyOnce("Options.join");
   }
 
   @ParameterizedTest
   @CsvSource({"200, false", "302, false", "200, true", "302, true"})
-  void anExceptionThatBecomesASuccessWarnsOrRollsBack(
-      int status, boolean rollsBack, CapturedOutput log, @Autowired WebApplicationContext context)
-      throws Exception {
-    var filter = rollsBack ? filter(client).rollbackOnError(true) : filter(client);
+  void anExceptionThatBecomesASuccessRollsBackByDefault(
+      int status, boolean rollsBack, @Autowired WebApplicationContext context) throws Exception {
+    var filter = rollsBack ? filter(client) : filter(client).rollbackOnError(false);
     var response =
         MockMvcBuilders.webAppContextSetup(context)
             .addFilter(filter.build())
@@ -140,7 +129,6 @@ final class RequestTransactionTest extends InStore {
             .getResponse();
     assertThat(response.getStatus()).isEqualTo(rollsBack ? 500 : status);
     assertThat(rows()).isEqualTo(rollsBack ? 0 : 1);
-    assertThat(log).contains(rollsBack ? "is rolled back" : "rollback-on-error");
   }
 
   @ParameterizedTest
@@ -172,6 +160,7 @@ final class RequestTransactionTest extends InStore {
     assertThat(stateAfter("discount lazy", true, true)).isEqualTo("[100] []");
     assertThat(stateAfter("read direct", true, false)).isEqualTo("[101] []");
     assertThat(stateAfter("discount template", true, true)).isEqualTo("[91] []");
+    assertThat(stateAfter("discount direct", true, true)).isEqualTo("[91] []");
     assertThat(log).contains("Purchases.preview is read-only");
   }
 
@@ -183,7 +172,7 @@ final class RequestTransactionTest extends InStore {
     view.setEntityManagerFactory(entities.getEntityManagerFactory());
     String response =
         send(
-            filter(client).receipt(hasReceipt).build(),
+            filter(client).receipt(hasReceipt).discardUnsavedChanges(false).build(),
             request,
             lease -> {
               if (isOpenInView) {

@@ -1,6 +1,7 @@
 package tenure.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.mockito.ArgumentMatchers.any;
 import static org.mockito.Mockito.atLeastOnce;
 import static org.mockito.Mockito.spy;
@@ -8,14 +9,11 @@ import static org.mockito.Mockito.verify;
 
 import java.util.UUID;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.autoconfigure.ImportAutoConfiguration;
 import org.springframework.boot.test.context.SpringBootTest;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -36,7 +34,6 @@ import tenure.spring.web.IdempotencyFilter;
     classes = SpiedManagerTest.Application.class,
     webEnvironment = SpringBootTest.WebEnvironment.NONE,
     properties = "tenure.idempotency.receipt=true")
-@ExtendWith(OutputCaptureExtension.class)
 final class SpiedManagerTest {
   @Configuration(proxyBeanMethods = false)
   @ImportAutoConfiguration(TenureAutoConfiguration.class)
@@ -59,10 +56,10 @@ final class SpiedManagerTest {
   }
 
   @Test
-  void aSpyBeanSeesTheCommitAndTemplatesAreStillChecked(CapturedOutput log) throws Exception {
+  void aSpyBeanSeesTheCommitAndTemplatesAreStillChecked() throws Exception {
     new JdbcTemplate(manager.getDataSource()).execute(Receipts.schema("postgresql"));
     var template = new TransactionTemplate(manager);
-    template.setIsolationLevel(TransactionDefinition.ISOLATION_SERIALIZABLE);
+
     var filter =
         IdempotencyFilter.builder(client, "store")
             .principal(request -> "ada")
@@ -75,7 +72,11 @@ final class SpiedManagerTest {
         .isEqualTo("200 paid");
 
     verify(manager, atLeastOnce()).commit(any());
-    assertThat(log).contains("needs the isolation level SERIALIZABLE");
+    template.setIsolationLevel(TransactionDefinition.ISOLATION_SERIALIZABLE);
+    var second = InStore.request(UUID.randomUUID().toString());
+    assertThatThrownBy(
+            () -> InStore.send(filter, second, lease -> template.execute(status -> "paid")))
+        .hasMessageContaining("needs the isolation level SERIALIZABLE");
   }
 
   @Test

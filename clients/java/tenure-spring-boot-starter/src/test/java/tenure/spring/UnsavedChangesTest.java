@@ -25,9 +25,7 @@ import tenure.Receipts;
 import tenure.internal.spring.ManagedDataSource;
 import tenure.spring.web.IdempotencyFilter;
 
-/**
- * With {@code discard-unsaved-changes}, a handler writes the rows that it writes without a receipt.
- */
+/** A handler writes the rows that it writes without a receipt. */
 final class UnsavedChangesTest extends InStore {
   /** Each step but the first works on the entity that was loaded last. */
   private static final List<String> STEPS =
@@ -51,8 +49,9 @@ final class UnsavedChangesTest extends InStore {
   private Purchase seen;
 
   @Test
-  void onlyTheSettingKeepsARejectedFormOutOfTheDatabase() throws Exception {
-    assertThat(rowAfter(List.of("read", "bind"), filter(client).build(), false)).isEqualTo(1100);
+  void aRejectedFormIsSavedOnlyIfDiscardingIsOff() throws Exception {
+    var saving = filter(client).discardUnsavedChanges(false).build();
+    assertThat(rowAfter(List.of("read", "bind"), saving, false)).isEqualTo(1100);
     assertThat(rowAfter(List.of("read", "bind"), discarding(), false)).isEqualTo(100);
   }
 
@@ -95,7 +94,7 @@ final class UnsavedChangesTest extends InStore {
   }
 
   private IdempotencyFilter discarding() {
-    return filter(client).discardUnsavedChanges(true).build();
+    return filter(client).build();
   }
 
   private void compare(List<String> steps) throws Exception {

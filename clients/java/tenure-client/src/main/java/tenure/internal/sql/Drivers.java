@@ -1,5 +1,6 @@
 package tenure.internal.sql;
 
+import java.lang.reflect.Method;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Optional;
@@ -30,6 +31,31 @@ public final class Drivers {
   /** Whether PostgreSQL will turn the commit into a rollback, without a round trip. */
   public static boolean hasFailed(Connection db) {
     return postgresqlState(db).filter("FAILED"::equals).isPresent();
+  }
+
+  /**
+   * Makes a failed statement undo only itself, as in auto-commit mode, until the result is run.
+   * PostgreSQL's driver sends the savepoints without further round trips. MySQL needs none.
+   */
+  public static Runnable isolateFailures(Connection db) {
+    try {
+      ClassLoader loader = db.getClass().getClassLoader();
+      Class<?> type = Class.forName("org.postgresql.PGConnection", false, loader);
+      Class<?> mode = Class.forName("org.postgresql.jdbc.AutoSave", true, loader);
+      Object driver = db.unwrap(type);
+      Object before = type.getMethod("getAutosave").invoke(driver);
+      Method setter = type.getMethod("setAutosave", mode);
+      setter.invoke(driver, mode.getField("ALWAYS").get(null));
+      return () -> {
+        try {
+          setter.invoke(driver, before);
+        } catch (ReflectiveOperationException error) {
+          throw new IllegalStateException(error);
+        }
+      };
+    } catch (ReflectiveOperationException | SQLException | ClassCastException anotherDriver) {
+      return () -> {};
+    }
   }
 
   private static Optional<String> postgresqlState(Connection db) {

@@ -105,6 +105,14 @@ final class MysqlTable extends ReceiptTable {
   }
 
   @Override
+  public void delete(Session<?> db, Key key) throws SQLException {
+    String delete =
+        "DELETE FROM tenure_receipts WHERE scope = UNHEX(?) AND `key` = UNHEX(?) AND step ="
+            + " UNHEX(?)";
+    db.execute(named(delete), hex(key.scope()), hex(key.key()), hex(key.step()));
+  }
+
+  @Override
   public Optional<Row> read(Session<?> db, Key key) throws SQLException {
     return select(READ + "LOCK IN SHARE MODE", db, key);
   }

@@ -127,6 +127,12 @@ final class PostgresqlTable extends ReceiptTable {
   }
 
   @Override
+  public void delete(Session<?> db, Key key) throws SQLException {
+    String delete = "DELETE FROM tenure_receipts WHERE scope = ? AND key = ? AND step = ?";
+    db.execute(named(delete), key.scope(), key.key(), key.step());
+  }
+
+  @Override
   public Optional<Row> read(Session<?> db, Key key) throws SQLException {
     return db.query(named(READ), key.scope(), key.key(), key.step()).stream()
         .findFirst()

@@ -75,6 +75,8 @@ public abstract sealed class ReceiptTable permits PostgresqlTable, MysqlTable {
   public abstract boolean store(Session<?> db, Key key, String attempt, Result result)
       throws SQLException;
 
+  public abstract void delete(Session<?> db, Key key) throws SQLException;
+
   public abstract Optional<Row> read(Session<?> db, Key key) throws SQLException;
 
   /** As {@link #read}, without a lock. It needs a fresh snapshot, as in auto-commit mode. */

@@ -1,6 +1,7 @@
 package tenure.internal.sql;
 
 import java.sql.SQLException;
+import java.util.Optional;
 import java.util.ServiceLoader;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
@@ -19,6 +20,8 @@ public interface TransactionProvider {
   enum Ambient {
     NONE,
     OPEN,
+    /** One whose end the framework does not report. */
+    UNREPORTED,
     /** One that a test framework has begun around a test, and usually rolls back. */
     OF_A_TEST
   }
@@ -27,8 +30,13 @@ public interface TransactionProvider {
     return Ambient.NONE;
   }
 
-  /** Whether this thread runs a handler in the transaction of a whole request. */
-  default boolean isInRequest() {
+  /** Empty if the thread has no transaction, or none whose end the framework reports. */
+  default Optional<OpenTransaction> open() {
+    return Optional.empty();
+  }
+
+  /** Whether an action on this thread could write through a transaction of the application. */
+  default boolean mayWrite() {
     return false;
   }
 

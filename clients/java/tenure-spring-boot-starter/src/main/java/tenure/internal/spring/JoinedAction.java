@@ -11,6 +11,12 @@ public final class JoinedAction extends TransactionEnd {
     rollback = new SilentRollback(scope);
   }
 
+  /** Before a lock is released, whose next holder may ask for the result. */
+  @Override
+  public int getOrder() {
+    return HIGHEST_PRECEDENCE + 1;
+  }
+
   @Override
   public void beforeCompletion() {
     if (!isReported) {

@@ -11,9 +11,11 @@ import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.TransactionSystemException;
+import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionSynchronizationUtils;
 import tenure.InvalidArgumentException;
 import tenure.internal.sql.Transaction;
 
@@ -22,14 +24,14 @@ final class NewTransaction implements Transaction {
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
   private final Supplier<ConnectionHolder> holder;
-  private final boolean hasStatedLevel;
+  private boolean isOfRequest;
   private final boolean hadEntityManager = PersistenceContexts.isAnyOpen();
 
   NewTransaction(
       PlatformTransactionManager manager, int isolation, Supplier<ConnectionHolder> holder) {
     this.manager = manager;
     this.holder = holder;
-    hasStatedLevel = isolation != TransactionDefinition.ISOLATION_DEFAULT;
+
     // Not REQUIRED: after a commit, as in an event listener, that joins the finished transaction.
     var definition =
         new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
@@ -48,11 +50,12 @@ final class NewTransaction implements Transaction {
 
   @Override
   public void runBody(Runnable body) {
-    new TransactionGuard(this::connection, manager, status, hasStatedLevel, hadEntityManager)
-        .run(body);
+    var guard = new TransactionGuard(holder, manager, status, hadEntityManager);
+    guard.run(body);
+    isOfRequest = guard.isWholeRequest();
     if (manager instanceof DataSourceTransactionManager) {
       PersistenceContexts.checkUnused();
-    } else {
+    } else if (!hasSurvivedJpaError()) {
       PersistenceContexts.flush();
     }
   }
@@ -64,6 +67,10 @@ final class NewTransaction implements Transaction {
             .anyMatch(hook -> !(hook instanceof TransactionGuard))) {
       TransactionSynchronizationManager.registerSynchronization(new AbortCheck());
     }
+    if (hasSurvivedJpaError()) {
+      commitInJdbc();
+      return;
+    }
     try {
       manager.commit(status);
     } catch (TransactionSystemException error) {
@@ -71,6 +78,32 @@ final class NewTransaction implements Transaction {
         throw ofDriver;
       }
       throw error;
+    }
+  }
+
+  /** A savepoint has undone the failed work, but JPA would roll back the rest of the request. */
+  private boolean hasSurvivedJpaError() {
+    return isOfRequest && PersistenceContexts.isRollbackOnly() && !holder.get().isRollbackOnly();
+  }
+
+  /** Spring's steps of a commit, without JPA. {@link #close} then rolls back nothing. */
+  private void commitInJdbc() throws SQLException {
+    TransactionSynchronizationUtils.triggerBeforeCommit(false);
+    if (PersistenceContexts.mayHaveChanges()) {
+      throw new UnexpectedRollbackException(
+          "JPA cannot write a request's changed entities after a persistence error");
+    }
+    TransactionSynchronizationUtils.triggerBeforeCompletion();
+    int outcome = TransactionSynchronization.STATUS_UNKNOWN;
+    try {
+      connection().commit();
+      outcome = TransactionSynchronization.STATUS_COMMITTED;
+      TransactionSynchronizationUtils.triggerAfterCommit();
+    } finally {
+      var hooks = TransactionSynchronizationManager.getSynchronizations();
+      TransactionSynchronizationManager.clearSynchronization();
+      TransactionSynchronizationUtils.invokeAfterCompletion(hooks, outcome);
+      TransactionSynchronizationManager.initSynchronization();
     }
   }
 

@@ -1,5 +1,6 @@
 package tenure.internal.spring;
 
+import jakarta.persistence.EntityManager;
 import java.util.Map;
 import org.springframework.orm.jpa.EntityManagerFactoryInfo;
 import org.springframework.orm.jpa.EntityManagerHolder;
@@ -21,8 +22,7 @@ final class PersistenceContexts {
 
   static void flush() {
     for (var resource : resources().entrySet()) {
-      if (resource.getValue() instanceof EntityManagerHolder holder
-          && holder.getEntityManager().isJoinedToTransaction()) {
+      if (resource.getValue() instanceof EntityManagerHolder holder && isJoined(holder)) {
         try {
           holder.getEntityManager().flush();
         } catch (RuntimeException error) {
@@ -38,10 +38,46 @@ final class PersistenceContexts {
     }
   }
 
-  static void setRollbackOnly() {
+  /** JPA marks its transaction after any persistence error, and a savepoint does not undo that. */
+  static boolean isRollbackOnly() {
+    try {
+      for (Object resource : resources().values()) {
+        if (resource instanceof EntityManagerHolder holder
+            && holder.isSynchronizedWithTransaction()
+            && holder.getEntityManager().getTransaction().isActive()
+            && holder.getEntityManager().getTransaction().getRollbackOnly()) {
+          return true;
+        }
+      }
+      return false;
+    } catch (IllegalStateException underJta) {
+      return false;
+    }
+  }
+
+  static boolean mayHaveChanges() {
     for (Object resource : resources().values()) {
       if (resource instanceof EntityManagerHolder holder
-          && holder.getEntityManager().isJoinedToTransaction()) {
+          && (!Libraries.HAS_HIBERNATE
+              || SessionSnapshot.mayHaveChanges(holder.getEntityManager()))) {
+        return true;
+      }
+    }
+    return false;
+  }
+
+  static void clear() {
+    for (Object resource : resources().values()) {
+      if (resource instanceof EntityManagerHolder holder
+          && holder.isSynchronizedWithTransaction()) {
+        holder.getEntityManager().clear();
+      }
+    }
+  }
+
+  static void setRollbackOnly() {
+    for (Object resource : resources().values()) {
+      if (resource instanceof EntityManagerHolder holder && isJoined(holder)) {
         holder.getEntityManager().getTransaction().setRollbackOnly();
       }
     }
@@ -60,6 +96,13 @@ final class PersistenceContexts {
                 + " @Transactional with a JpaTransactionManager");
       }
     }
+  }
+
+  /** Spring's proxy of an open-in-view entity manager denies a transaction that a manager began. */
+  private static boolean isJoined(EntityManagerHolder holder) {
+    EntityManager entities = holder.getEntityManager();
+    return entities.isJoinedToTransaction()
+        || (entities.getDelegate() instanceof EntityManager real && real.isJoinedToTransaction());
   }
 
   private static Map<Object, Object> resources() {

@@ -53,7 +53,7 @@ public final class SilentRollback {
   }
 
   /** Null unless the resource has a connection to its database. */
-  private static Connection openConnection(Object resource) {
+  static Connection openConnection(Object resource) {
     Connection connection = null;
     // Any other handle, such as JPA's, may connect on demand.
     if (Libraries.HAS_JDBC

@@ -3,8 +3,6 @@ package tenure.internal.spring;
 import java.lang.reflect.Method;
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.ArrayList;
-import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.BooleanSupplier;
@@ -21,14 +19,18 @@ import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.data.repository.Repository;
 import org.springframework.jdbc.UncategorizedSQLException;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.JdbcTransactionObjectSupport;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.transaction.interceptor.TransactionInterceptor;
+import org.springframework.transaction.support.DefaultTransactionStatus;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ClassUtils;
@@ -43,10 +45,9 @@ public final class TransactionGuard implements TransactionSynchronization {
   private static final ThreadLocal<TransactionGuard> CURRENT = new ThreadLocal<>();
   private static final Set<Object> WARNED = ConcurrentHashMap.newKeySet();
 
-  private final Supplier<Connection> connection;
+  private final Supplier<ConnectionHolder> holder;
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
-  private final boolean hasStatedLevel;
 
   /** Null without Hibernate, and if {@link #unsaved} decides what is written. */
   private ReadOnlyChanges readOnly;
@@ -57,13 +58,11 @@ public final class TransactionGuard implements TransactionSynchronization {
   /** Whether the methods would share a persistence context also without the receipt. */
   private BooleanSupplier isOpenInView;
 
-  /** Each stands for what would have been a whole transaction. */
-  private final List<Object> outermostSavepoints = new ArrayList<>();
+  /** Null unless the body is a request's handler. */
+  private RequestTransaction request;
 
+  private final SessionActivity activity;
   private boolean isSuspended;
-  private boolean isWholeRequest;
-  private boolean hasRolledBack;
-  private boolean hasWriter;
 
   /** How many transactional methods are running. */
   private int depth;
@@ -75,14 +74,13 @@ public final class TransactionGuard implements TransactionSynchronization {
   private Integer isolation;
 
   TransactionGuard(
-      Supplier<Connection> connection,
+      Supplier<ConnectionHolder> holder,
       PlatformTransactionManager manager,
       TransactionStatus status,
-      boolean hasStatedLevel,
       boolean hadEntityManager) {
-    this.connection = connection;
+    this.holder = holder;
+    activity = new SessionActivity(holder.get().getConnection()).fromNow();
     this.status = status;
-    this.hasStatedLevel = hasStatedLevel;
     this.manager = manager;
     readOnly = Libraries.HAS_HIBERNATE ? ReadOnlyChanges.of(manager) : null;
     isOpenInView = () -> hadEntityManager;
@@ -114,18 +112,21 @@ public final class TransactionGuard implements TransactionSynchronization {
       if (unsaved != null) {
         unsaved.close();
       }
+      if (request != null) {
+        request.close();
+      }
     }
   }
 
-  /** The body is a request's handler. The result tells later whether its work was rolled back. */
-  public static BooleanSupplier watchRequest(
-      BooleanSupplier isOpenInView, boolean discardsUnsaved) {
+  /** The body that runs on {@code connection} is a request's handler. */
+  public static RequestTransaction watchRequest(
+      Connection connection, BooleanSupplier isOpenInView, boolean discardsUnsaved) {
     TransactionGuard guard = CURRENT.get();
     if (guard == null) {
       // The receipt has joined a transaction of an outer filter, which reports its own rollback.
-      return () -> false;
+      return new RequestTransaction(connection, null, new SessionActivity(connection).fromNow());
     }
-    guard.isWholeRequest = true;
+    guard.request = new RequestTransaction(connection, guard.holder.get(), guard.activity);
     if (!guard.isOpenInView.getAsBoolean()) {
       guard.isOpenInView = isOpenInView;
     }
@@ -133,12 +134,50 @@ public final class TransactionGuard implements TransactionSynchronization {
       guard.readOnly = null;
       guard.unsaved = UnsavedChanges.of(guard.manager, guard.isOpenInView);
     }
-    return () -> guard.hasRolledBack || guard.status.isRollbackOnly();
+    return guard.request;
   }
 
-  public static boolean isInRequest() {
+  boolean isWholeRequest() {
+    return request != null;
+  }
+
+  /** Null unless this thread is in the transaction of a whole request. */
+  private static RequestTransaction request() {
     TransactionGuard guard = CURRENT.get();
-    return guard != null && guard.isWholeRequest && !guard.isSuspended;
+    return guard == null || guard.isSuspended ? null : guard.request;
+  }
+
+  /** Null unless this thread is in a receipt's own transaction. */
+  static SessionActivity activity() {
+    TransactionGuard guard = CURRENT.get();
+    return guard == null || guard.isSuspended ? null : guard.activity;
+  }
+
+  private static boolean isInRequest() {
+    return request() != null;
+  }
+
+  static boolean isReadOnlyInRequest() {
+    return isInRequest() && request().isReadOnly();
+  }
+
+  /** Flushes the entities, unless a request would discard their changes. */
+  static void flushSaved() {
+    boolean discards =
+        isInRequest() && CURRENT.get().unsaved != null && request().isBetweenTransactions();
+    if (!discards && !PersistenceContexts.isRollbackOnly()) {
+      PersistenceContexts.flush();
+    }
+  }
+
+  /** A manager that the starter has replaced is used, whose changes would be discarded. */
+  static void checkReplacedManager() {
+    if (isInRequest() && CURRENT.get().unsaved != null) {
+      throw request()
+          .refuse(
+              "a request with a receipt cannot use a JpaTransactionManager that was kept in a"
+                  + " field: inject the bean");
+    }
   }
 
   /** A handler's own receipt counts as a transaction that writes. */
@@ -158,57 +197,108 @@ public final class TransactionGuard implements TransactionSynchronization {
     }
   }
 
-  /** Whether a transaction that may write has joined the current request's transaction. */
-  public static boolean hasWriter() {
-    return isInRequest() && CURRENT.get().hasWriter;
-  }
-
   /** A {@linkplain WatchedManagers watched manager} has begun or joined a transaction. */
-  static void began(TransactionStatus transaction, TransactionDefinition wanted) {
+  static void began(DefaultTransactionStatus transaction, TransactionDefinition wanted) {
     TransactionGuard guard = joinedBy(transaction);
     if (guard == null) {
       return;
     }
-    guard.hasWriter |= !wanted.isReadOnly();
     // The definition of an annotated method is checked by its advice.
-    if (!(wanted instanceof TransactionAttribute) && !guard.hasLevel(wanted.getIsolationLevel())) {
-      String caller = applicationFrame();
-      if (WARNED.add(caller)) {
-        LOG.warn(
-            guard.describeLevels(
-                "the TransactionTemplate in " + caller, wanted.getIsolationLevel()));
-      }
+    if (!(wanted instanceof TransactionAttribute)) {
+      guard.checkIsolation("a TransactionTemplate", wanted.getIsolationLevel());
+    }
+    // Without the receipt, SUPPORTS would not have begun a transaction.
+    if (wanted.getPropagationBehavior() != TransactionDefinition.PROPAGATION_SUPPORTS) {
+      guard.beginOutermost(transaction);
     }
   }
 
-  /** Null unless the transaction has joined a request that discards its unsaved changes. */
-  static UnsavedChanges unsavedChanges(TransactionStatus transaction) {
+  static void beganNested(DefaultTransactionStatus transaction) {
     TransactionGuard guard = joinedBy(transaction);
-    return guard == null ? null : guard.unsaved;
+    if (guard != null) {
+      guard.beginOutermost(transaction);
+    }
   }
 
-  private static TransactionGuard joinedBy(TransactionStatus transaction) {
+  private void beginOutermost(DefaultTransactionStatus transaction) {
+    if (request == null || !request.isBetweenTransactions()) {
+      return;
+    }
+    if (unsaved == null && !transaction.isReadOnly()) {
+      // Earlier changes belong before the savepoint.
+      beforeTransaction(false);
+      flushSaved();
+    }
+    request.begin(transaction);
+    if (unsaved != null) {
+      unsaved.begin(transaction, transaction.isReadOnly());
+    }
+  }
+
+  /** A watched manager is about to commit. */
+  static void committing(DefaultTransactionStatus transaction) {
+    TransactionGuard guard = joinedBy(transaction);
+    if (guard == null || guard.request == null || !guard.request.isOutermost(transaction)) {
+      return;
+    }
+    if (guard.request.isRollbackOnly()) {
+      if (transaction.hasSavepoint()) {
+        transaction.rollbackToHeldSavepoint();
+      }
+      guard.rollBackOutermost(transaction);
+      throw new UnexpectedRollbackException(
+          "Transaction rolled back because it has been marked as rollback-only");
+    }
+    if (guard.unsaved != null) {
+      guard.unsaved.commit(transaction);
+    }
+    guard.request.commit();
+  }
+
+  /** A joined transaction rolls back. False if Spring must mark the whole transaction instead. */
+  static boolean rollsBack(DefaultTransactionStatus transaction) {
+    TransactionGuard guard = joinedBy(transaction);
+    if (guard == null || guard.request == null) {
+      return false;
+    }
+    if (guard.request.isOutermost(transaction)) {
+      guard.rollBackOutermost(transaction);
+    } else {
+      guard.request.setRollbackOnly(true);
+    }
+    return true;
+  }
+
+  static void rolledBackNested(DefaultTransactionStatus transaction) {
+    if (isInRequest() && request().isOutermost(transaction)) {
+      CURRENT.get().rollBackOutermost(transaction);
+    } else if (isInRequest()) {
+      request().setRollbackOnly(false);
+    }
+  }
+
+  private void rollBackOutermost(DefaultTransactionStatus transaction) {
+    if (unsaved != null || !transaction.isReadOnly()) {
+      PersistenceContexts.clear();
+    }
+    if (unsaved != null) {
+      unsaved.end(transaction);
+    }
+    request.rollBack();
+  }
+
+  /** Null unless the transaction has joined the receipt's, and not one of another database. */
+  private static TransactionGuard joinedBy(DefaultTransactionStatus transaction) {
     TransactionGuard guard = CURRENT.get();
     return guard != null
             && !guard.isSuspended
             && transaction.hasTransaction()
             && !transaction.isNewTransaction()
+            && transaction.getTransaction() instanceof JdbcTransactionObjectSupport joined
+            && joined.hasConnectionHolder()
+            && joined.getConnectionHolder() == guard.holder.get()
         ? guard
         : null;
-  }
-
-  private static String applicationFrame() {
-    return StackWalker.getInstance()
-        .walk(
-            frames ->
-                frames
-                    .filter(
-                        frame ->
-                            !frame.getClassName().startsWith("org.springframework.transaction.")
-                                && !frame.getClassName().startsWith("tenure.internal."))
-                    .findFirst())
-        .map(frame -> frame.getClassName() + "." + frame.getMethodName())
-        .orElse("an unknown method");
   }
 
   static void runJoined(Runnable body) {
@@ -265,7 +355,7 @@ public final class TransactionGuard implements TransactionSynchronization {
       }
       return call.proceed();
     }
-    checkIsolation(call.getMethod(), wanted.getIsolationLevel());
+    checkIsolation(ClassUtils.getQualifiedMethodName(call.getMethod()), wanted.getIsolationLevel());
     beforeTransaction(wanted.isReadOnly());
     boolean isWatched =
         readOnly != null
@@ -276,8 +366,8 @@ public final class TransactionGuard implements TransactionSynchronization {
     depth++;
     try {
       Object result =
-          isWatched ? readOnly.run(call, isWholeRequest && openReceipts == 0) : call.proceed();
-      if (isWholeRequest
+          isWatched ? readOnly.run(call, isWholeRequest() && openReceipts == 0) : call.proceed();
+      if (isWholeRequest()
           && unsaved == null
           && depth == 1
           && !wanted.isReadOnly()
@@ -323,7 +413,7 @@ public final class TransactionGuard implements TransactionSynchronization {
     }
     try {
       if (isolation == null) {
-        isolation = connection.get().getTransactionIsolation();
+        isolation = holder.get().getConnection().getTransactionIsolation();
       }
     } catch (SQLException error) {
       throw new UncategorizedSQLException("isolation level of a receipt", null, error);
@@ -331,21 +421,15 @@ public final class TransactionGuard implements TransactionSynchronization {
     return isolation >= wanted;
   }
 
-  private String describeLevels(String who, int wanted) {
-    return "%s needs the isolation level %s, but joins a receipt's transaction with %s: set isolation on @Idempotent, @IdempotentEndpoint or ReceiptOptions"
-        .formatted(who, nameOf(wanted), nameOf(isolation));
-  }
-
-  private void checkIsolation(Method method, int wanted) {
-    if (hasLevel(wanted)) {
-      return;
+  private void checkIsolation(String who, int wanted) {
+    if (!hasLevel(wanted)) {
+      String problem =
+          "%s needs the isolation level %s, but joins a receipt's transaction with %s: set isolation on @Idempotent, @IdempotentEndpoint or ReceiptOptions"
+              .formatted(who, nameOf(wanted), nameOf(isolation));
+      throw request == null
+          ? new IllegalTransactionStateException(problem)
+          : request.refuse(problem);
     }
-    String problem = describeLevels(ClassUtils.getQualifiedMethodName(method), wanted);
-    if (hasStatedLevel || isWholeRequest) {
-      throw new IllegalTransactionStateException(problem);
-    }
-    // Programs for 0.1 could not state a level, and their calls must keep working.
-    LOG.error(problem);
   }
 
   static String nameOf(int level) {
@@ -364,17 +448,5 @@ public final class TransactionGuard implements TransactionSynchronization {
   @Override
   public void resume() {
     isSuspended = false;
-  }
-
-  @Override
-  public void savepoint(Object savepoint) {
-    if (depth == 0) {
-      outermostSavepoints.add(savepoint);
-    }
-  }
-
-  @Override
-  public void savepointRollback(Object savepoint) {
-    hasRolledBack |= outermostSavepoints.contains(savepoint);
   }
 }

@@ -17,7 +17,7 @@ import tenure.InvalidArgumentException;
  * never between them. Whatever is left at the end of the request is discarded.
  */
 final class UnsavedChanges {
-  private final EntityManagerFactory factory;
+
   private final EntityManager entities;
   private final FlushModeType flushMode;
   private final BooleanSupplier isOpenInView;
@@ -26,7 +26,7 @@ final class UnsavedChanges {
   private Object outermost;
 
   private UnsavedChanges(EntityManagerFactory factory, BooleanSupplier isOpenInView) {
-    this.factory = factory;
+
     this.isOpenInView = isOpenInView;
     entities =
         ((EntityManagerHolder) TransactionSynchronizationManager.getResource(factory))
@@ -47,14 +47,11 @@ final class UnsavedChanges {
     if (!(manager instanceof WatchedManagers.Jpa)) {
       throw new InvalidArgumentException(
           "discardUnsavedChanges",
-          "needs tenure.idempotency.discard-unsaved-changes=true and a bean of Spring's own class"
-              + " JpaTransactionManager, and cannot watch this "
-              + manager.getClass().getName());
+          "needs a bean of Spring's own class JpaTransactionManager, and cannot watch this "
+              + manager.getClass().getName()
+              + ". With tenure.idempotency.discard-unsaved-changes=false, a request also saves the"
+              + " entities that its handler changed outside a transaction");
     }
-  }
-
-  boolean isOf(EntityManagerFactory other) {
-    return factory == other;
   }
 
   void begin(Object transaction, boolean isReadOnly) {
@@ -69,9 +66,7 @@ final class UnsavedChanges {
   }
 
   void commit(DefaultTransactionStatus status) {
-    // Spring does not report the beginning of a nested transaction.
-    boolean isOutermost = outermost == status || (outermost == null && status.hasSavepoint());
-    if (isOutermost && !status.isReadOnly()) {
+    if (outermost == status && !status.isReadOnly()) {
       PersistenceContexts.flush();
     }
     end(status);
@@ -99,7 +94,10 @@ final class UnsavedChanges {
     return TransactionSynchronizationManager.isSynchronizationActive()
         && TransactionSynchronizationManager.getSynchronizations().stream()
             .anyMatch(
-                hook -> !(hook instanceof TransactionGuard || hook instanceof TransactionEnd));
+                hook ->
+                    !(hook instanceof TransactionGuard
+                        || hook instanceof TransactionEnd
+                        || hook instanceof SpringTransaction.Hook));
   }
 
   private boolean mayHaveChanges() {

@@ -1,11 +1,19 @@
 package tenure.internal.spring;
 
+import java.io.Serializable;
 import java.lang.reflect.Modifier;
+import javax.sql.DataSource;
+import org.springframework.core.InfrastructureProxy;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.transaction.ConfigurableTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionExecution;
+import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.support.DefaultTransactionStatus;
+import org.springframework.transaction.support.TransactionSynchronizationUtils;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
@@ -35,7 +43,39 @@ public final class WatchedManagers {
       return bean;
     }
     copyFields(bean.getClass(), bean, copy);
+    ((ConfigurableTransactionManager) copy).addListener(new Nested());
     return copy;
+  }
+
+  /** Only a listener sees a nested transaction begin and roll back. */
+  private static final class Nested implements TransactionExecutionListener, Serializable {
+    @Override
+    public void afterBegin(TransactionExecution transaction, Throwable failure) {
+      if (failure == null && transaction.isNested()) {
+        TransactionGuard.beganNested((DefaultTransactionStatus) transaction);
+      }
+    }
+
+    @Override
+    public void afterRollback(TransactionExecution transaction, Throwable failure) {
+      if (failure == null && transaction.isNested()) {
+        TransactionGuard.rolledBackNested((DefaultTransactionStatus) transaction);
+      }
+    }
+  }
+
+  /** Spring unwraps a manager's data source whenever that manager begins or joins a transaction. */
+  private static final class OfReplacedManager extends DelegatingDataSource
+      implements InfrastructureProxy {
+    OfReplacedManager(DataSource database) {
+      super(database);
+    }
+
+    @Override
+    public Object getWrappedObject() {
+      TransactionGuard.checkReplacedManager();
+      return TransactionSynchronizationUtils.unwrapResourceIfNecessary(obtainTargetDataSource());
+    }
   }
 
   private static void copyFields(Class<?> type, Object from, Object to) {
@@ -73,6 +113,19 @@ public final class WatchedManagers {
       super.prepareSynchronization(status, definition);
       TransactionGuard.began(status, definition);
     }
+
+    @Override
+    protected void prepareForCommit(DefaultTransactionStatus status) {
+      super.prepareForCommit(status);
+      TransactionGuard.committing(status);
+    }
+
+    @Override
+    protected void doSetRollbackOnly(DefaultTransactionStatus status) {
+      if (!TransactionGuard.rollsBack(status)) {
+        super.doSetRollbackOnly(status);
+      }
+    }
   }
 
   /** A watched {@link JdbcTransactionManager}. */
@@ -82,6 +135,19 @@ public final class WatchedManagers {
         DefaultTransactionStatus status, TransactionDefinition definition) {
       super.prepareSynchronization(status, definition);
       TransactionGuard.began(status, definition);
+    }
+
+    @Override
+    protected void prepareForCommit(DefaultTransactionStatus status) {
+      super.prepareForCommit(status);
+      TransactionGuard.committing(status);
+    }
+
+    @Override
+    protected void doSetRollbackOnly(DefaultTransactionStatus status) {
+      if (!TransactionGuard.rollsBack(status)) {
+        super.doSetRollbackOnly(status);
+      }
     }
   }
 
@@ -105,6 +171,9 @@ public final class WatchedManagers {
       super.afterPropertiesSet();
       if (original != null) {
         copyFields(JpaTransactionManager.class, this, original);
+        if (getDataSource() != null) {
+          ((JpaTransactionManager) original).setDataSource(new OfReplacedManager(getDataSource()));
+        }
         original = null;
       }
     }
@@ -114,35 +183,19 @@ public final class WatchedManagers {
         DefaultTransactionStatus status, TransactionDefinition definition) {
       super.prepareSynchronization(status, definition);
       TransactionGuard.began(status, definition);
-      UnsavedChanges changes = changes(status);
-      // Without the receipt, SUPPORTS would not have begun a transaction.
-      if (changes != null
-          && definition.getPropagationBehavior() != TransactionDefinition.PROPAGATION_SUPPORTS) {
-        changes.begin(status, status.isReadOnly());
-      }
     }
 
     @Override
     protected void prepareForCommit(DefaultTransactionStatus status) {
       super.prepareForCommit(status);
-      UnsavedChanges changes = changes(status);
-      if (changes != null) {
-        changes.commit(status);
-      }
+      TransactionGuard.committing(status);
     }
 
     @Override
     protected void doSetRollbackOnly(DefaultTransactionStatus status) {
-      super.doSetRollbackOnly(status);
-      UnsavedChanges changes = changes(status);
-      if (changes != null) {
-        changes.end(status);
+      if (!TransactionGuard.rollsBack(status)) {
+        super.doSetRollbackOnly(status);
       }
-    }
-
-    private UnsavedChanges changes(DefaultTransactionStatus status) {
-      UnsavedChanges changes = TransactionGuard.unsavedChanges(status);
-      return changes != null && changes.isOf(getEntityManagerFactory()) ? changes : null;
     }
   }
 }

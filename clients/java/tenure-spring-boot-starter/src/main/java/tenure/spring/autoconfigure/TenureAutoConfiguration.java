@@ -4,7 +4,6 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.stream.Stream;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -118,9 +117,10 @@ public final class TenureAutoConfiguration {
     processor.setProxyTargetClass(
         environment.getProperty("spring.aop.proxy-target-class", Boolean.class, true));
     // A post-processor is created before Boot can bind TenureProperties.
+    // With the filter, any endpoint or customizer can turn receipts on.
     processor.setWatchesManagers(
-        Stream.of("tenure.idempotency.receipt", "tenure.idempotency.discard-unsaved-changes")
-            .anyMatch(name -> environment.getProperty(name, Boolean.class, false)));
+        environment.containsProperty("tenure.idempotency.service")
+            || environment.getProperty("tenure.idempotency.receipt", Boolean.class, false));
     return processor;
   }
 

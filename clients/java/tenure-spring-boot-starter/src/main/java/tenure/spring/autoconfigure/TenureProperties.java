@@ -132,8 +132,8 @@ public record TenureProperties(
       @DefaultValue("false") Boolean returnEarly,
       @DefaultValue("false") Boolean receipt,
       @DefaultValue("default") Isolation isolation,
-      @DefaultValue("false") Boolean rollbackOnError,
-      Boolean discardUnsavedChanges,
+      @DefaultValue("true") Boolean rollbackOnError,
+      @DefaultValue("true") Boolean discardUnsavedChanges,
       Integer transactionLimit,
       @DefaultValue("30s") Duration queueTimeout,
       @DefaultValue Fallback fallback) {}

@@ -9,6 +9,7 @@ import jakarta.servlet.ServletException;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
+import java.sql.SQLException;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -30,6 +31,8 @@ import tenure.ReceiptException;
 import tenure.ReceiptOptions;
 import tenure.TenureException;
 import tenure.internal.Enclosing;
+import tenure.internal.spring.RequestTransaction;
+import tenure.spring.web.RequestReceipt.Rollback;
 
 /**
  * A request that holds its record. It can span several dispatches: the first, forwards,
@@ -57,7 +60,7 @@ final class Exchange implements AsyncListener {
   private final Settings settings;
   private final Answers answers;
   private final Places places;
-  private final Warnings warnings;
+
   private final HeldResponse held;
   private final AsyncRequest request;
   private final Disconnect disconnect = new Disconnect();
@@ -67,8 +70,14 @@ final class Exchange implements AsyncListener {
   /** Null unless the response is stored as a receipt. */
   private final RequestReceipt receipt;
 
-  /** Why a success has not committed as the receipt. */
-  private volatile String whyUncommitted = "its transaction was rolled back";
+  /** Why the client must get 500 after a rollback, or null. */
+  private volatile String whyUncommitted;
+
+  /** Whether the response is stored after the handler's transaction, as an error page is. */
+  private volatile boolean storesAfterwards;
+
+  /** Whether the handler has thrown after it had finished its response. */
+  private volatile boolean hasThrown;
 
   private volatile boolean isRolledBackOnError;
   private volatile boolean isStored;
@@ -90,14 +99,13 @@ final class Exchange implements AsyncListener {
       ReceiptOptions receiptOptions,
       Answers answers,
       Places places,
-      Warnings warnings,
       HttpServletRequest request,
       HttpServletResponse response) {
     this.lease = lease;
     this.settings = settings;
     this.answers = answers;
     this.places = places;
-    this.warnings = warnings;
+
     hasFallback = Endpoint.of(request).hasFallback(settings);
     receipt =
         receiptOptions == null
@@ -131,72 +139,113 @@ final class Exchange implements AsyncListener {
   private void runInReceipt(FilterChain chain) throws IOException, ServletException {
     AtomicBoolean hasBegun = new AtomicBoolean();
     AtomicBoolean hasReturned = new AtomicBoolean();
+    AtomicReference<Exception> denial = new AtomicReference<>();
     try {
       receipt.run(
-          isRolledBack -> {
+          transaction -> {
             hasBegun.set(true);
             answers.count("ran");
-            chain.doFilter(request, held);
+            try {
+              chain.doFilter(request, held);
+            } catch (ServletException | RuntimeException thrown) {
+              if (!Statuses.isDenial(thrown) || transaction.failure().isPresent()) {
+                throw thrown;
+              }
+              // Spring Security responds later, and the handler may have counted a failed attempt.
+              denial.set(thrown);
+              hasReturned.set(true);
+              return null;
+            }
             hasReturned.set(true);
-            return isRolledBack.getAsBoolean() ? null : successToCommit();
+            return responseToCommit(transaction);
           });
     } catch (Exception e) {
       if (hasBegun.get() && !hasReturned.get()) {
-        if (e instanceof IOException own) {
-          throw own;
-        }
-        if (e instanceof RuntimeException own) {
-          throw own;
-        }
-        throw e instanceof ServletException own ? own : new ServletException(e);
+        hasThrown = true;
+        rethrow(e);
       }
       isDecided.set(true);
       refuseAfter(e, hasBegun.get());
+      return;
+    }
+    if (denial.get() != null) {
+      rethrow(denial.get());
     }
   }
 
-  /** Null if the transaction must roll back. */
-  private Payload successToCommit() {
+  private static void rethrow(Exception error) throws IOException, ServletException {
+    if (error instanceof IOException own) {
+      throw own;
+    }
+    if (error instanceof RuntimeException own) {
+      throw own;
+    }
+    throw error instanceof ServletException own ? own : new ServletException(error);
+  }
+
+  /** Null if the handler's writes commit without a receipt. */
+  private Payload responseToCommit(RequestTransaction transaction) throws Rollback {
     HandlerResponse response = held.result();
+    int status = response.status();
     if (request.getAttribute(HANDLED) instanceof Throwable thrown) {
       noteFailure(thrown, held.hasDiscardedBody());
     }
-    receipt.warnOfRedirect(response.status(), warnings);
-    if (!RequestReceipt.isSuccess(response.status())
-        || held.awaitsErrorPage()
-        || held.isOverLimit()
-        || held.isBroken()
-        || held.isBypassed()
-        || lease.receiptFailure().isPresent()) {
-      return null;
+    boolean isSuccess = RequestReceipt.isSuccess(status);
+    if (held.isOverLimit()) {
+      throw rollback("its response exceeds the limit of " + settings.responseLimit() + " bytes");
     }
-    if (handled != null) {
-      isRolledBackOnError = settings.rollbackOnError();
+    if (held.isBroken() || (isSuccess && (held.isBypassed() || held.awaitsErrorPage()))) {
+      throw rollback("its response is incomplete");
+    }
+    if (isSuccess
+        && handled != null
+        && settings.rollbackOnError()
+        && transaction.mayHaveWritten()) {
       LOG.warn(
-          "%s: an exception handler turned a %s into status %s, so %s"
-              .formatted(
-                  settings.service(),
-                  handled.getClass().getName(),
-                  response.status(),
-                  isRolledBackOnError
-                      ? "the request is rolled back"
-                      : "the writes before it commit; tenure.idempotency.rollback-on-error rolls"
-                          + " them back"));
-      if (isRolledBackOnError) {
-        return null;
-      }
+          "%s: an exception handler turned a %s into status %s, so the request is rolled back"
+              .formatted(settings.service(), handled.getClass().getName(), status));
+      isRolledBackOnError = true;
+      throw new Rollback();
     }
-    Payload payload = payloadOf(response);
-    if (payload != null && StoredResponse.isKept(payload)) {
-      return payload;
+    boolean isRedirect = status == 307 || status == 308;
+    if (isRedirect && transaction.mayHaveWritten()) {
+      throw rollback(
+          "its handler has written, and status "
+              + status
+              + " asks for the request again. To keep the writes, respond with 303");
     }
-    whyUncommitted =
-        payload == null
-            ? "the store callback declined its response, so its transaction was rolled back"
-            : "its response cannot be stored ("
-                + payload.attributes().get("not-kept")
-                + "), so its transaction was rolled back";
-    return null;
+    Payload payload = isRedirect ? null : payloadOf(response);
+    if (payload == null && isSuccess) {
+      throw rollback("the store callback declined its response");
+    }
+    if (payload == null && status != HttpServletResponse.SC_UNAUTHORIZED) {
+      throw new Rollback();
+    }
+    if (receiptRefusal(status).isPresent()) {
+      throw new Rollback();
+    }
+    Optional<String> failure =
+        transaction.failure().or(() -> lease.receiptFailure().map(Throwable::getMessage));
+    if (failure.isPresent()) {
+      LOG.error(lease.name().scope() + ": a request cannot commit: " + failure.get());
+      throw rollback("its handler's work cannot commit");
+    }
+    if (isSuccess && !StoredResponse.isKept(payload)) {
+      throw rollback(
+          "its response cannot be stored (" + payload.attributes().get("not-kept") + ")");
+    }
+    if (status >= 500 || (!isSuccess && transaction.isCallersAborted())) {
+      // The response is stored alone: its writes may be half of the handler's work, or are lost.
+      storesAfterwards = payload != null;
+      throw new Rollback();
+    }
+    storesAfterwards = payload != null && held.awaitsErrorPage();
+    return payload;
+  }
+
+  private Rollback rollback(String why) {
+    whyUncommitted = "its transaction was rolled back, because " + why;
+    return new Rollback();
   }
 
   void renderedAsView(Throwable thrown) {
@@ -238,28 +287,22 @@ final class Exchange implements AsyncListener {
       refuse(new Refusal(Code.INTERNAL), causeOr(Cause.FAILED));
       return;
     }
-    if (receipt.committed() == null && lease.receiptFailure().isEmpty()) {
-      String why =
-          held.isOverLimit()
-              ? "its response exceeds the limit of "
-                  + settings.responseLimit()
-                  + " bytes, so its transaction was rolled back"
-              : held.isBroken() || RequestReceipt.isSuccess(response.status())
-                  ? whyUncommitted
-                  : null;
-      if (why != null) {
-        LOG.error(lease.name().scope() + ": a request has failed: " + why);
-        refuse(Refusal.notCommitted(why), causeOr(Cause.CUT_OFF));
-        return;
-      }
-      Payload refusal = payloadOf(response);
+    if (hasThrown && (held.isBroken() || Statuses.isFinal(response) || response.status() == 401)) {
+      whyUncommitted = "its transaction was rolled back";
+    }
+    if (whyUncommitted != null) {
+      LOG.error(lease.name().scope() + ": a request has failed: " + whyUncommitted);
+      refuse(Refusal.notCommitted(whyUncommitted), causeOr(Cause.CUT_OFF));
+      return;
+    }
+    if (storesAfterwards && lease.receiptFailure().isEmpty()) {
       try {
-        if (refusal != null) {
-          receipt.commitAlone(refusal);
+        Payload page = held.isBroken() || held.isOverLimit() ? null : payloadOf(response);
+        if (page != null) {
+          receipt.storeAlone(page);
         }
-      } catch (Exception e) {
-        refuseAfter(e, true);
-        return;
+      } catch (SQLException | RuntimeException e) {
+        LOG.warn(lease.name().scope() + ": an error response is not stored in its receipt", e);
       }
     }
     // The receipt stands even if the lease is lost, so its response is sent in any case.
@@ -396,7 +439,7 @@ final class Exchange implements AsyncListener {
     HandlerResponse response = withoutPage.getAndSet(null);
     if (response != null && isDecided.compareAndSet(false, true)) {
       // The container has sent it already, and a receipt must commit before that.
-      conclude(response, receipt == null ? payloadOf(response) : null);
+      conclude(response, receipt == null ? payloadOf(response) : receipt.committed());
       countOutcome();
     }
   }

@@ -71,7 +71,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     this.settings = settings;
     places = new Places(settings.runningLimit());
     warnings = new Warnings(settings.service());
-    guard = new RequestGuard(client, settings, places, warnings);
+    guard = new RequestGuard(client, settings, places);
   }
 
   /**
@@ -169,7 +169,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
   /** Throws if the endpoint's receipts cannot work, so that the application does not start. */
   void check(Endpoint endpoint) {
     if (endpoint.hasReceipt(settings)) {
-      RequestReceipt.check(settings, warnings);
+      RequestReceipt.check(settings);
     } else if (endpoint.isolation() != Isolation.DEFAULT) {
       throw new InvalidArgumentException("isolation", "needs a receipt");
     } else if (Boolean.TRUE.equals(endpoint.fallback())) {
@@ -245,8 +245,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     private Consumer<String> listener = outcome -> {};
     private boolean receipt;
     private boolean fallback;
-    private boolean rollbackOnError;
-    private Boolean discardUnsavedChanges;
+    private boolean rollbackOnError = true;
+    private boolean discardUnsavedChanges = true;
     private Integer transactionLimit;
     private Duration queueTimeout = Duration.ofSeconds(30);
     private ReceiptOptions receiptOptions = ReceiptOptions.defaults();
@@ -570,12 +570,12 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * Sets whether each deduplicated request runs in one SQL transaction that also stores a
-     * successful response, as a {@linkplain tenure.Receipts receipt} row. The handler's writes in
-     * that transaction then happen exactly once, even after a crash. They are rolled back if the
-     * status is 307, 308, or 400 and above. This needs a {@link #transactionManager} and the table
-     * {@code tenure_receipts}. The handler must not be asynchronous or forward the request. The
-     * default is false.
+     * Sets whether each deduplicated request runs in one SQL transaction that also stores its
+     * response, as a {@linkplain tenure.Receipts receipt} row. The handler's writes in that
+     * transaction then happen exactly once, even after a crash. They also commit with a stored 4xx
+     * and with 401, and roll back with any other response that is not stored. This needs a {@link
+     * #transactionManager} and the table {@code tenure_receipts}. The handler must not be
+     * asynchronous or forward the request. The default is false.
      */
     public Builder receipt(boolean hasReceipt) {
       receipt = hasReceipt;
@@ -595,9 +595,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets what happens to a request with a {@link #receipt} if its handler throws, and an
-     * {@code @ExceptionHandler} turns the exception into a successful response. With true, the SQL
-     * transaction is rolled back, and the client gets 500. By default the transaction commits, with
-     * a warning.
+     * {@code @ExceptionHandler} turns the exception into a successful response. By default, if the
+     * handler has written, the SQL transaction is rolled back, and the client gets 500. With false,
+     * the transaction commits.
      */
     public Builder rollbackOnError(boolean rollsBack) {
       rollbackOnError = rollsBack;
@@ -608,12 +608,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * Sets whether a request with a {@link #receipt} discards the changes to JPA entities that the
      * application's own transactions would not have saved. With false, the request's commit also
      * saves what a handler changed outside those transactions, such as a form that failed
-     * validation. The default is false. With JPA, leaving this setting unset logs a warning at
-     * startup.
+     * validation. The default is true.
      *
      * <p>Discarding needs a bean of Spring's own class {@code JpaTransactionManager}, which the
-     * starter instruments at startup. This method does not request that instrumentation, so turn
-     * discarding on with the property {@code tenure.idempotency.discard-unsaved-changes}.
+     * starter instruments at startup.
      */
     public Builder discardUnsavedChanges(boolean discards) {
       discardUnsavedChanges = discards;

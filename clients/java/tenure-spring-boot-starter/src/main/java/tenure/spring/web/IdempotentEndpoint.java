@@ -55,9 +55,9 @@ public @interface IdempotentEndpoint {
   String waitUpTo() default "";
 
   /**
-   * Whether this handler runs in one SQL transaction that also stores a successful response, so
-   * that its writes in that transaction happen exactly once: {@code "true"} or {@code "false"}. The
-   * writes are rolled back if the status is 307, 308, or 400 and above. If empty, the filter's
+   * Whether this handler runs in one SQL transaction that also stores its response, so that its
+   * writes in that transaction happen exactly once: {@code "true"} or {@code "false"}. The writes
+   * are rolled back if the response is not stored, unless it is a 401. If empty, the filter's
    * setting applies.
    */
   String receipt() default "";

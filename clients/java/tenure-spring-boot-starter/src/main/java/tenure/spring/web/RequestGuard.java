@@ -37,13 +37,11 @@ final class RequestGuard {
   private final Tenure client;
   private final Settings settings;
   private final Places places;
-  private final Warnings warnings;
 
-  RequestGuard(Tenure client, Settings settings, Places places, Warnings warnings) {
+  RequestGuard(Tenure client, Settings settings, Places places) {
     this.client = client;
     this.settings = settings;
     this.places = places;
-    this.warnings = warnings;
   }
 
   boolean covers(HttpServletRequest request) {
@@ -90,7 +88,7 @@ final class RequestGuard {
       if (leased instanceof Lease lease) {
         var buffered = new BufferedRequest(request, body, settings.multipart());
         return Optional.of(
-            new Exchange(lease, settings, receipt, answers, places, warnings, buffered, response));
+            new Exchange(lease, settings, receipt, answers, places, buffered, response));
       }
       if (leased instanceof InProgress held) {
         // The holder of a multipart request may have hashed its bytes, with another boundary.

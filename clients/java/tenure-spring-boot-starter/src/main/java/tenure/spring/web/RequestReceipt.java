@@ -3,14 +3,13 @@ package tenure.spring.web;
 import jakarta.servlet.ServletException;
 import jakarta.servlet.http.HttpServletRequest;
 import java.io.IOException;
+import java.sql.SQLException;
 import java.util.Collections;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.springframework.orm.jpa.support.OpenEntityManagerInViewInterceptor;
 import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.web.method.HandlerMethod;
 import tenure.Codec;
 import tenure.InvalidArgumentException;
 import tenure.Lease;
@@ -18,14 +17,13 @@ import tenure.Payload;
 import tenure.ReceiptOptions;
 import tenure.internal.spring.Libraries;
 import tenure.internal.spring.ManagedDataSource;
+import tenure.internal.spring.RequestTransaction;
 import tenure.internal.spring.TransactionGuard;
 
 /**
  * The receipt of a whole request. A response is stored only if it has committed as this receipt.
  */
 final class RequestReceipt {
-  /** The prefix of the attributes that Spring MVC's routing sets. */
-  private static final String MAPPING = "org.springframework.web.servlet.HandlerMapping.";
 
   private final Lease lease;
   private final Settings settings;
@@ -36,14 +34,15 @@ final class RequestReceipt {
   private volatile Payload committed;
 
   private volatile boolean isOwn;
+
   private volatile boolean isOpen;
 
   interface Handler {
-    /** Gives the success to commit, or null to roll back. */
-    Payload run(BooleanSupplier isRolledBack) throws IOException, ServletException;
+    /** Gives the response to store, or null to commit without one. */
+    Payload run(RequestTransaction transaction) throws IOException, ServletException, Rollback;
   }
 
-  private static final class Rollback extends Exception {
+  static final class Rollback extends Exception {
     private static final long serialVersionUID = 1;
 
     Rollback() {
@@ -67,35 +66,10 @@ final class RequestReceipt {
   }
 
   /** Throws if receipts cannot work with these settings. */
-  static void check(Settings settings, Warnings warnings) {
+  static void check(Settings settings) {
     ManagedDataSource database = ManagedDataSource.of(settings.database().get());
-    if (Boolean.TRUE.equals(settings.discardUnsavedChanges())) {
+    if (settings.discardUnsavedChanges()) {
       database.checkCanDiscard();
-    } else if (settings.discardUnsavedChanges() == null && database.isJpa()) {
-      warnings.once(
-          "unsaved changes",
-          "JPA entities stay managed during a request with a receipt, so its commit also writes"
-              + " changes that the application never saved, such as a form that failed validation."
-              + " Set tenure.idempotency.discard-unsaved-changes to true to prevent that, or to"
-              + " false to disable this warning");
-    }
-  }
-
-  /**
-   * Warns if the handler's redirect is about to roll back its writes. A router's redirect has none.
-   */
-  void warnOfRedirect(int status, Warnings warnings) {
-    if (status != 307 && status != 308) {
-      return;
-    }
-    Object handler = request.getAttribute(MAPPING + "bestMatchingHandler");
-    if (handler instanceof HandlerMethod || TransactionGuard.hasWriter()) {
-      Object route = request.getAttribute(MAPPING + "bestMatchingPattern");
-      String where = route == null ? "a handler" : "the handler of " + route;
-      warnings.once(
-          "redirect of " + where,
-          "%s responded with %d, which asks for the request again, so its writes are rolled back. To keep them, respond with 303, or exclude the route"
-              .formatted(where, status));
     }
   }
 
@@ -134,33 +108,41 @@ final class RequestReceipt {
               connection -> {
                 hasRun.set(true);
                 isOpen = true;
-                Payload response;
                 try {
-                  response =
-                      handler.run(
-                          TransactionGuard.watchRequest(
-                              this::isOpenInView,
-                              Boolean.TRUE.equals(settings.discardUnsavedChanges())));
+                  return handler.run(
+                      TransactionGuard.watchRequest(
+                          connection, this::isOpenInView, settings.discardUnsavedChanges()));
                 } finally {
                   isOpen = false;
                 }
-                if (response == null) {
-                  throw new Rollback();
-                }
-                return response;
               });
       isOwn = hasRun.get();
+
     } catch (Rollback asked) {
       committed = null;
     }
   }
 
   /**
-   * Commits a refusal, whose handler has rolled back. Otherwise an earlier holder that was paused
-   * could still commit its success.
+   * Stores a response in a transaction of its own. An error page replaces the head that has
+   * committed with the handler's writes.
    */
-  void commitAlone(Payload refusal) throws Exception {
-    transact(isRolledBack -> refusal);
+  void storeAlone(Payload response) throws SQLException {
+    isOwn = false;
+    try {
+      committed =
+          lease.transaction(
+              settings.database().get(),
+              Codec.raw(),
+              options,
+              connection -> {
+                isOwn = true;
+                return response;
+              });
+    } catch (SQLException | RuntimeException error) {
+      isOwn = true;
+      throw error;
+    }
   }
 
   boolean isOpen() {

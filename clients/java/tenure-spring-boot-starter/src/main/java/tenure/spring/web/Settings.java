@@ -17,7 +17,7 @@ import tenure.ReceiptOptions;
 
 /**
  * What {@link IdempotencyFilter.Builder} has gathered. Only {@code disconnectTimeout}, {@code
- * fingerprint}, {@code discardUnsavedChanges} and {@code transactionLimit} can be null.
+ * fingerprint} and {@code transactionLimit} can be null.
  */
 record Settings(
     String service,
@@ -47,7 +47,7 @@ record Settings(
     ReceiptOptions receiptOptions,
     boolean fallback,
     boolean rollbackOnError,
-    Boolean discardUnsavedChanges,
+    boolean discardUnsavedChanges,
     Integer transactionLimit,
     Duration queueTimeout,
     Supplier<DataSource> database) {}

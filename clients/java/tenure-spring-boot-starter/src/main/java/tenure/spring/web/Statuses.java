@@ -1,6 +1,8 @@
 package tenure.spring.web;
 
+import java.util.Objects;
 import java.util.Set;
+import java.util.stream.Stream;
 import tenure.Cause;
 import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
@@ -14,11 +16,29 @@ final class Statuses {
   /** These ask for the request again, and do not say how far it got. */
   private static final Set<Integer> CUT_OFF = Set.of(408, 419, 499, 504);
 
+  private static final Set<String> DENIALS =
+      Set.of(
+          "org.springframework.security.core.AuthenticationException",
+          "org.springframework.security.access.AccessDeniedException");
+
+  private static final int MAX_CAUSES = 32;
+
   private Statuses() {}
 
   static boolean isFinal(HandlerResponse response) {
     int status = response.status();
     return status >= 200 && status < 500 && status != 429 && causeOf(response) == Cause.FAILED;
+  }
+
+  /**
+   * Whether an outer filter of Spring Security turns the exception into a 401, a 403 or a login.
+   */
+  static boolean isDenial(Throwable thrown) {
+    return Stream.iterate(thrown, Objects::nonNull, Throwable::getCause)
+        .limit(MAX_CAUSES)
+        .flatMap(
+            it -> Stream.<Class<?>>iterate(it.getClass(), Objects::nonNull, Class::getSuperclass))
+        .anyMatch(type -> DENIALS.contains(type.getName()));
   }
 
   /** For a response that is not stored. */

@@ -11,6 +11,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -189,6 +190,38 @@ final class KafkaTest {
     container.start();
     try {
       assertOffsetStays(kind, kind);
+    } finally {
+      container.stop();
+      producers.destroy();
+    }
+  }
+
+  @Test
+  void aOnceThatLacksItsJoinOptionIsRedeliveredAndNeverSkipped() {
+    String topic = "unjoined";
+    broker.addTopics(topic);
+    ContainerProperties properties = new ContainerProperties(topic);
+    properties.setGroupId(topic);
+    properties.setPollTimeout(50);
+    var producers = transactional(topic);
+    properties.setKafkaAwareTransactionManager(synchronizing(producers));
+    var deliveries = new AtomicInteger();
+    properties.setMessageListener(
+        (MessageListener<String, String>)
+            record -> {
+              boolean isFixed = deliveries.incrementAndGet() > DELIVERIES;
+              client.once(
+                  Name.of(topic, record.key()),
+                  isFixed ? Options.defaults().join(false) : Options.defaults(),
+                  lease -> mailer.sent.add("delivery " + deliveries));
+            });
+    var container = new KafkaMessageListenerContainer<>(consumers, properties);
+    redelivery.applyTo(container);
+    container.start();
+    try {
+      long offset = send(topic, "1", "first");
+      until(() -> committed(topic, topic) > offset);
+      assertThat(mailer.sent).containsExactly("delivery " + (DELIVERIES + 1));
     } finally {
       container.stop();
       producers.destroy();

@@ -1,0 +1,108 @@
+package tenure;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.function.BooleanSupplier;
+import tenure.internal.sql.OpenTransaction;
+
+/**
+ * A lock that was taken inside a transaction. It is held until both its block and the transaction
+ * have ended, because the next holder must see the block's writes.
+ */
+final class TransactionLock {
+  private static final ThreadLocal<List<TransactionLock>> OF_THREAD =
+      ThreadLocal.withInitial(ArrayList::new);
+
+  private final List<TransactionLock> ofThread = OF_THREAD.get();
+  private final Lease lease;
+  private final OpenTransaction transaction;
+  private OpenTransaction.Snapshot snapshot;
+
+  /** Null until the first block begins. */
+  private BooleanSupplier isInTransaction;
+
+  private boolean isRunning;
+  private boolean hasTransactionEnded;
+  private Cause cause = Cause.LEFT;
+
+  TransactionLock(Lease lease, OpenTransaction transaction) {
+    this.lease = lease;
+    this.transaction = transaction;
+  }
+
+  /** The lock that a finished block has left to this transaction, unless its work may continue. */
+  static Optional<TransactionLock> find(Cluster cluster, Name name) {
+    return OF_THREAD.get().stream()
+        .filter(it -> it.lease.holds(cluster, name) && it.isInTransaction.getAsBoolean())
+        .filter(it -> !it.isRunning && it.cause != Cause.UNSURE && !it.lease.isKept())
+        .findFirst();
+  }
+
+  /** Whether this thread holds a finished block's lock, also in a suspended transaction. */
+  static boolean isAnyFinished() {
+    return OF_THREAD.get().stream().anyMatch(it -> !it.isRunning);
+  }
+
+  <T, X extends Throwable> T run(Action<T, X> block) throws X {
+    T value = Perform.blocking(lease, held -> runWatched(block), this::blockEnded);
+    blockEnded(Cause.LEFT);
+    if (lease.lossAtEnd() != null) {
+      throw lease.lossAtEnd().copy();
+    }
+    return value;
+  }
+
+  private <T, X extends Throwable> T runWatched(Action<T, X> block) throws X {
+    isRunning = true;
+    if (isInTransaction == null) {
+      snapshot = transaction.snapshot();
+      isInTransaction = transaction.enlist(this::checkHeld, this::transactionEnded);
+      ofThread.add(this);
+    }
+    Runnable checkSnapshot = snapshot.watchBlock();
+    T value;
+    try {
+      value = block.run(lease);
+    } catch (Throwable error) {
+      // The caller may catch the error, and commit what the block has written.
+      try {
+        checkSnapshot.run();
+      } catch (RuntimeException stale) {
+        error.addSuppressed(stale);
+      }
+      throw error;
+    }
+    checkSnapshot.run();
+    return value;
+  }
+
+  private void blockEnded(Cause why) {
+    isRunning = false;
+    if (isInTransaction == null) {
+      lease.end(why);
+      return;
+    }
+    if (why != Cause.LEFT && why != Cause.NOT_BEGUN) {
+      cause = why;
+    }
+    if (hasTransactionEnded || lease.isLost()) {
+      lease.end(cause);
+    }
+  }
+
+  /** Another holder may have read what this transaction is about to overwrite. */
+  private void checkHeld() {
+    if (lease.isLost()) {
+      lease.check();
+    }
+  }
+
+  private void transactionEnded() {
+    hasTransactionEnded = true;
+    ofThread.remove(this);
+    if (!isRunning) {
+      lease.end(cause);
+    }
+  }
+}
