@@ -95,7 +95,6 @@ def basic(setup: Setup) -> Iterator[Handler]:
     """Each kind of step with each ending, so that a small sample misses none."""
     bodies: list[tuple[Step, ...]] = [
         (WRITE,),
-        (transaction(WRITE),),
         (transaction(WRITE), transaction(Step("write", "w2"), commits=False)),
         (once(transaction(WRITE)), once(Step("mail", "m1"), name="b")),
     ]

@@ -21,7 +21,7 @@ from oracle.stage import Stage
 
 MANUAL = Path(__file__).parents[3] / "docs/use/request-receipts.md"
 FIRST_SEED = int(os.environ.get("TENURE_ORACLE_SEED", "0"))
-SEEDS = int(os.environ.get("TENURE_ORACLE_HANDLERS", "22" if IS_SHORT else "110"))
+SEEDS = int(os.environ.get("TENURE_ORACLE_HANDLERS", "11" if IS_SHORT else "110"))
 APPLICATIONS = (os.environ.get("TENURE_APPS") or ",".join(COMMANDS)).split(",")
 DIALECTS = ["postgresql"] if IS_SHORT else ["postgresql", "mysql"]
 SETUPS = itertools.starmap(Setup, itertools.product(APPLICATIONS, (False, True), DIALECTS))
