@@ -11,6 +11,7 @@ const STATEMENTS: Record<Effect, string[]> = {
     "/* update */ SELECT count(*), coalesce(max(n), 0) FROM t WHERE a IN (1) AND b = 'delete f(x)'",
     'SELECT "update", updated_at, n::numeric(9, 2) FROM t -- insert into',
     "WITH r(n) AS (SELECT n FROM t) (SELECT * FROM r) UNION (SELECT CAST(1 AS char(2)))",
+    "SELECT acos(cos(radians(lat))), minute(at), name::character varying(9) FROM t",
   ],
   lock: [
     "SELECT * FROM t FOR UPDATE",

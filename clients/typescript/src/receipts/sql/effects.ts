@@ -38,6 +38,10 @@ const HARMLESS = new RegExp(
   percentile_cont percentile_disc string_agg group_concat row_number rank dense_rank ntile lag lead
   first_value last_value nth_value coalesce nullif ifnull isnull if greatest least
   abs ceil ceiling floor round trunc truncate mod power pow sqrt exp ln log sign random rand
+  sin cos tan cot asin acos atan atan2 radians degrees pi log2 log10 cbrt div width_bucket
+  cume_dist percent_rank any_value corr varying char ascii chr crc32 sha512 word_similarity levenshtein
+  minute second week weekday quarter dayof(week|month|year) last_day convert_tz str_to_date to_days
+  timestampadd timediff (date|ts|tstz|num|int4|int8)range isempty setweight num_(non)?nulls
   lower upper length char_length octet_length concat concat_ws substr substring substring_index left right
   trim btrim ltrim rtrim lpad rpad replace repeat reverse position strpos locate instr split_part format
   initcap translate starts_with regexp_\\w+ md5 sha1 sha2 sha256 encode decode hex unhex hashtext
