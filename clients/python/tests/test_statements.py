@@ -14,6 +14,7 @@ EXAMPLES: dict[Effect, list[object]] = {
         "WITH gone AS (DELETE FROM t RETURNING 1) SELECT count(*) FROM gone",
         "WITH due AS (SELECT 1) UPDATE t SET n = 1",
         "SELECT 1; DELETE FROM t",
+        "SET LOCAL lock_timeout = 1; UPDATE t SET n = 1",
         "REPLACE INTO t VALUES (1)",
         "CALL pay(1)",
         "COPY t FROM STDIN",

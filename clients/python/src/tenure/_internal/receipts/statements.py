@@ -82,6 +82,9 @@ def _parse(sql: str) -> Statement:
     verb = start[1].lower()
     if verb in _QUERIES:
         return Statement(_effect_of_query(_OPAQUE.sub(_name_only, sql).lower(), verb))
+    may_be_prefix = verb in ("set", "lock") and ";" in sql
+    if may_be_prefix and _CHANGE.search(_OPAQUE.sub(_name_only, sql).lower()):
+        return WRITE
     if verb in ("savepoint", "release", "rollback"):
         found = _SAVEPOINT.match(_OPAQUE.sub(_name_only, sql[start.start(1) :]).lower())
         return Statement(_SAVEPOINTS[verb[:3]], found[2]) if found else Statement(Effect.NONE)
