@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import contextvars
 import gc
 import subprocess
 import sys
@@ -14,6 +16,7 @@ import sqlalchemy
 from django.db import connections, transaction
 from django.test import TestCase
 from sqlalchemy.exc import IntegrityError
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 import tenure
@@ -145,6 +148,58 @@ def test_a_session_that_is_dropped_frees_its_lock(shop: Shop) -> None:
     del session
     gc.collect()
     assert not is_locked(shop)
+
+
+@on_postgresql
+def test_a_commit_returns_after_its_leases_have_ended(shop: Shop) -> None:
+    """RQ calls ``os._exit`` right after a job, and Lambda freezes the process."""
+    with shop.atomic(), lock(shop):
+        save(shop, 1)
+    assert shop.client._keeper.outstanding() == []
+    assert (is_complete(shop), is_locked(shop)) == (True, False)
+
+
+@on_postgresql
+@with_session
+def test_a_lock_that_waits_long_for_a_commit_is_reported(shop: Shop, caplog: Any) -> None:
+    with lock(shop, lease=1):
+        shop.insert(shop.db, 1)
+    wait_for(lambda: "a lock in accounts is held" in caplog.text, "the warning")
+
+
+@on_postgresql
+@with_session
+def test_a_lock_outlasts_its_client_until_the_commit(shop: Shop, cluster: Any, caplog: Any) -> None:
+    with tenure.Client(cluster.endpoints) as client, client.lock("accounts", shop.key):
+        shop.insert(shop.db, 1)
+    assert (is_locked(shop), "as the client closes" in caplog.text) == (True, True)
+    shop.db.commit()
+    assert (is_locked(shop), shop.rows()) == (False, [1])
+
+
+@on_postgresql
+@pytest.mark.anyio
+@pytest.mark.parametrize("is_deserted", [True, False])
+async def test_a_wait_for_the_transaction_of_a_finished_task_ends(
+    engine: Any, cluster: Any, key: str, monkeypatch: pytest.MonkeyPatch, is_deserted: bool
+) -> None:
+    monkeypatch.setattr("tenure._internal.lock.wait_limit.REQUEST_WAIT_MAX", 0.2)
+    bind = create_async_engine(engine.url, poolclass=sqlalchemy.NullPool)
+    async with tenure.AsyncClient(cluster.endpoints) as client, AsyncSession(bind) as session:
+
+        async def deposit() -> None:
+            async with client.lock("accounts", key, lease=1):
+                await session.execute(sqlalchemy.text(f"INSERT INTO orders VALUES ('{key}', 1)"))
+
+        await (asyncio.create_task(deposit()) if is_deserted else deposit())
+        waiter = contextvars.Context().run(asyncio.create_task, deposit())
+        if is_deserted:
+            with pytest.raises(tenure.LockWaitExceeded):
+                await asyncio.wait_for(waiter, 10)
+        else:
+            assert not (await asyncio.wait([waiter], timeout=1.5))[0]
+            await session.commit()
+            await waiter
 
 
 @on_postgresql
@@ -398,6 +453,24 @@ def test_changes_that_were_pending_before_the_action_do_not_count(shop: Shop, re
     shop.db.add(Order(name=shop.key, value=1))
     shop.once(lambda: reads and shop.db.query(Order).count())
     assert (is_complete(shop), bool(shop.db.new)) == (True, not reads)
+
+
+@on_postgresql
+@with_session
+@pytest.mark.parametrize("earlier", ["add", "read and assign"])
+def test_earlier_changes_do_not_count_in_a_session_of_a_dependency(
+    shop: Shop, earlier: str
+) -> None:
+    """FastAPI runs each dependency in its own context."""
+    stored(shop)
+    contextvars.Context().run(execute, shop.db, READ)
+    if earlier == "add":
+        shop.db.add(Order(name=shop.key, value=1))
+    else:
+        order = shop.db.query(Order).filter_by(name=shop.key).one()
+        order.value = 8
+    shop.once(shop.db.query(Order).count)
+    assert is_complete(shop)
 
 
 @on_postgresql

@@ -211,7 +211,10 @@ class AlreadyInProgress(TenureError):
 class LockWaitExceeded(TenureError):
     """A ``lock`` without a ``timeout`` has waited for a whole lease inside a SQL transaction that
     holds locks of its own. The lock's holder may be waiting for that transaction, and the database
-    cannot detect such a deadlock. The block has not run: roll back, and retry the transaction."""
+    cannot detect such a deadlock. The block has not run: roll back, and retry the transaction.
+
+    It is also raised if a finished task's open transaction has kept the lock for a whole lease,
+    because the waiter may share that task's session."""
 
     def __init__(self, seconds: float) -> None:
         super().__init__(

@@ -71,6 +71,7 @@ class Action(Block):
         for transaction in written:
             ledger, step = joining.open_ledger(holding), _step(transaction)
             ledger.succeed(step, is_pending=True)
+            transaction.leases.append(holding)
             transaction.on_end(partial(ledger.settle, step))
         blocker = joining.defer_or_block(holding)
         if holding.is_deferred:

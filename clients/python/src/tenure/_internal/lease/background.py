@@ -217,6 +217,10 @@ def _remind(holding: Holding, now: float, state: str) -> None:
     """Warns once if the commit that a lease waits for was due before ``now``."""
     if (ledger := holding.ledger) is not None and holding.is_deferred and ledger.commit_due < now:
         ledger.warn_uncommitted(holding, state)
+    elif holding.commit_due < now:
+        holding.expect_commit(False)
+        what = "a lock in %s is held after its block, because the block's transaction %s"
+        log.warning(what, holding.scope, state)
 
 
 MANAGERS: weakref.WeakSet[LeaseManager] = weakref.WeakSet()

@@ -178,6 +178,8 @@ class Holding:
     """Whether the handler of a request has reported that its response is incomplete."""
     is_csrf_refusal = False
     """Whether Django's CSRF check has responded to its request, in place of the view."""
+    commit_due = math.inf
+    """When a lock that only an open transaction still needs gets a warning."""
     _is_lock = False
     _ending_timeout = math.inf
     """The maximum time of one try to release or abandon it, in seconds."""
@@ -275,6 +277,11 @@ class Holding:
         """Whether the action can never end, because its event loop is closed."""
         return self._is_deserted is not None and self._is_deserted()
 
+    def ending_wait(self) -> float:
+        """How long a commit waits for the manager to end it: 0 unless that is under way."""
+        is_ending = self.due < math.inf and not self.time.is_inherited()
+        return self.cluster.timeout if is_ending else 0.0
+
     def has_inner(self) -> bool:
         """Whether its last command waits for the results of calls in its block."""
         return bool(self._inner)
@@ -292,6 +299,10 @@ class Holding:
         """Makes it end like a lock, which an error releases."""
         self._is_lock = True
         self.time.limit_hold(max_hold)
+
+    def expect_commit(self, is_expected: bool) -> None:
+        """Says whether its lock is held only until the end of a transaction."""
+        self.commit_due = clock.now() + self.time.lease if is_expected else math.inf
 
     def back_with_receipt(self, timeout: float) -> None:
         """Notes that retries find its result in a receipt. So one try to end it takes at most

@@ -5,14 +5,28 @@ If it were released, the next holder would read the old rows and overwrite those
 
 from __future__ import annotations
 
+import asyncio
 import copy
+import math
+import weakref
 from collections.abc import Hashable, Iterable
 from functools import partial
 
+from tenure import clock
 from tenure._internal.call import unpatched
 from tenure._internal.lease.ending import Cause
 from tenure._internal.lease.hold import Holding
+from tenure._internal.receipts.lifetime import current_task
 from tenure._internal.receipts.open_transaction import OpenTransaction, tick
+
+_by_name: weakref.WeakValueDictionary[Hashable, KeptLock] = weakref.WeakValueDictionary()
+
+
+def is_deserted(name: Hashable, seconds: float) -> bool:
+    """Whether a finished task's transaction has kept this lock for so long. Its session may now be
+    a waiter's, as under ``asyncio.gather``, and that waiter would wait for itself."""
+    kept = _by_name.get(name)
+    return kept is not None and kept.is_deserted(seconds)
 
 
 class KeptLock:
@@ -24,6 +38,9 @@ class KeptLock:
         self._name = name
         self._transactions: set[OpenTransaction] = set()
         self._is_in_use = True
+        self._idle_since = math.inf
+        self._task: object = None
+        """The task of its latest block."""
         self._lock = unpatched.RLock()
         self.cause = Cause.LEFT
         """How its blocks have ended. The worst ending counts."""
@@ -37,11 +54,17 @@ class KeptLock:
                 with kept._lock:
                     if kept._transactions and not kept._is_in_use:
                         kept._is_in_use = True
+                        kept.holding.expect_commit(False)
                         return kept
         return None
 
     def is_needed(self, written: Iterable[OpenTransaction]) -> bool:
         return any(it.has_committed is None for it in (*written, *self._transactions))
+
+    def is_deserted(self, seconds: float) -> bool:
+        is_idle = not self._is_in_use and clock.monotonic() - self._idle_since >= seconds
+        is_private = any(not it.is_shared for it in self._transactions.copy())
+        return is_idle and is_private and isinstance(self._task, asyncio.Task) and self._task.done()
 
     def keep(self, written: Iterable[OpenTransaction], cause: Cause) -> None:
         """Ends a block that has written in these transactions."""
@@ -51,7 +74,10 @@ class KeptLock:
             self._transactions.add(transaction)
             transaction.locks.setdefault(self._name, []).append(self)
             transaction.checks.append(self.check)
+            transaction.leases.append(self.holding)
             transaction.on_end(partial(self._on_end, transaction))
+        self._idle_since, self._task, _by_name[self._name] = clock.monotonic(), current_task(), self
+        self.holding.expect_commit(True)
         with self._lock:
             self._is_in_use = False
         self._release_if_free()
@@ -72,6 +98,7 @@ class KeptLock:
             if self._transactions or self._is_in_use:
                 return
         holding = self.holding
+        holding.expect_commit(False)
         # The next acquire of this client waits until the release has arrived.
         holding.manager.deferred[holding.scope, holding.key] = holding
         holding.leave(self.cause)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Hashable
 
 from tenure import clock
+from tenure._internal.lock.kept import is_deserted
 from tenure._internal.receipts.open_transaction import OpenTransaction
 from tenure._internal.value.defaults import REQUEST_WAIT_MAX
 
@@ -14,15 +16,27 @@ class WaitLimit:
     need one of these transactions to end, or may need the event loop that the wait blocks."""
 
     def __init__(
-        self, timeout: float, lease: float, near: list[OpenTransaction], *, blocks_event_loop: bool
+        self,
+        name: Hashable,
+        timeout: float,
+        lease: float,
+        near: list[OpenTransaction],
+        *,
+        blocks_event_loop: bool,
     ) -> None:
+        self._name, self._has_timeout = name, timeout < math.inf
+        self._began = clock.monotonic()
         self.is_implicit = timeout == math.inf and bool(near)
         self._lease, self._near, self._blocks_event_loop = lease, near, blocks_event_loop
-        self._until = clock.monotonic() + (lease if self.is_implicit else timeout)
+        self._until = self._began + (lease if self.is_implicit else timeout)
 
     def next_round(self) -> float:
         """The seconds to wait next, or 0 if the wait is over."""
         now = clock.monotonic()
+        may_end = not self._has_timeout and now - self._began >= self._lease
+        if may_end and is_deserted(self._name, self._lease):
+            self.is_implicit = True
+            return 0.0
         # Another task of the transaction may have written since the wait began.
         if self.is_implicit and now >= self._until and not self._may_deadlock():
             self._until = now + self._lease

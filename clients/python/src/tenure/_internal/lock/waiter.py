@@ -144,7 +144,7 @@ class LockCall(WaitingCall):
         near = visible.near()
         self._around = visible.transactions() if near else []
         timeout, lease = self._locking.timeout, self._locking.lease
-        limit = WaitLimit(timeout, lease, near, blocks_event_loop=blocks_event_loop)
+        limit = WaitLimit(self._name, timeout, lease, near, blocks_event_loop=blocks_event_loop)
         try:
             holding = yield from self._cancellable(self._enter_or_wait(limit))
         except TenureError as error:

@@ -8,11 +8,13 @@ from __future__ import annotations
 import asyncio
 import itertools
 import threading
+import time
 import weakref
 from collections.abc import Hashable
 from contextvars import ContextVar
 from typing import Any, Callable, Protocol
 
+from tenure import clock
 from tenure._internal.receipts.levels import require_level
 from tenure._internal.receipts.statements import WRITES, Effect, Statement
 from tenure.errors import StaleSnapshot
@@ -46,6 +48,12 @@ class Session(Protocol):
     def flush(self) -> None: ...
 
     async def aflush(self) -> None: ...
+
+
+class JoinedLease(Protocol):
+    """A lease that is ended in the background after its transaction."""
+
+    def ending_wait(self) -> float: ...
 
 
 class _Layer:
@@ -89,6 +97,8 @@ class OpenTransaction:
         """The leases whose results wait for the commit, by name."""
         self.checks: list[Callable[[], None]] = []
         """Each raises if the transaction must not commit."""
+        self.leases: list[JoinedLease] = []
+        """Those of its locks and results."""
 
     def set_dialect(self, dialect: str) -> None:
         self._is_mysql = dialect in ("mysql", "mariadb")
@@ -236,6 +246,18 @@ class OpenTransaction:
         self.results, self.sessions, self.checks = {}, [], []
         while self._on_end:
             self._on_end.pop(0)(self.has_committed)
+        leases, self.leases = self.leases, []
+        if leases and has_committed and caller() == threading.get_ident():
+            _wait_for_endings(leases)
+
+
+def _wait_for_endings(leases: list[JoinedLease]) -> None:
+    """The process may exit or freeze right after its commit, as in RQ and on AWS Lambda. A result
+    that is not stored by then would let its action write again. Never call it in a task."""
+    began = clock.monotonic()
+    for lease in leases:
+        while (waited := clock.monotonic() - began) < lease.ending_wait():
+            time.sleep(min(0.02, 0.0005 + waited / 4))
 
 
 def is_postgresql_error(error: BaseException | None) -> bool:

@@ -201,9 +201,11 @@ def _on_begin(session: Session, begun: SessionTransaction, connection: Connectio
 
 @event.listens_for(Session, "before_attach")
 def _on_add(session: Session, _: object) -> None:
+    found = _adopt(session)
+    for transaction in found.open_transactions():
+        transaction.use()
     for block in running.get():
-        if block.is_running:
-            block.watch(_adopt(session))
+        block.watch(found)
 
 
 @event.listens_for(Session, "before_flush")
@@ -253,13 +255,12 @@ def _on_statement(_: object, sql: str, *more: Any) -> None:
         _refuse_escape(request, connection, parse(sql).effect)
     if transaction is None:
         return
+    # The session may have begun in another context, as in a dependency of FastAPI.
+    transaction.use()
     statement = parse(sql)
     if statement.effect in transaction.ignored and not running.get():
         return
-    if statement.effect in WRITES or statement.effect is Effect.LOCK:
-        transaction.use()
     if statement.effect not in WRITES:
-        # The session may have begun in another context, as in a dependency of FastAPI.
         for block in running.get():
             for session in transaction.sessions:
                 block.watch(session)
