@@ -65,6 +65,10 @@ log = logging.getLogger("tenure")
 CLOSING = -math.inf
 """When the last command of a lease is due if its client is being closed."""
 _JSON = Json()
+_NOT_COMMITTED = (
+    "has ended without a commit, so its writes are lost. The next call runs the action again, with "
+    "may_have_run, and repeats any side effect outside the database"
+)
 
 
 class Pending(Protocol):
@@ -114,15 +118,15 @@ class Receipts(Ledger):
     def _resume(self, holding: Holding, has_committed: bool) -> None:
         """A commit hook or a finalizer calls this, so it must not block."""
         if not has_committed:
-            self.warn_uncommitted(holding, "has ended without a commit, so its writes are lost")
+            self.warn_uncommitted(holding, _NOT_COMMITTED)
             holding.give_back("abandon", holding.last_limits())
         holding.defer(False)
         holding.hand_over()
 
     def warn_uncommitted(self, holding: Holding, state: str) -> None:
-        """Warns of a caller that has a result, although its receipt has not committed."""
+        """Warns of a caller that has a result, although its writes have not committed."""
         self.commit_due = math.inf
-        what = "an action in %s returned, but its receipt's transaction %s"
+        what = "an action in %s returned, but its transaction %s"
         log.warning(what, holding.scope, state)
 
 
@@ -174,6 +178,8 @@ class Holding:
     """Whether the handler of a request has reported that its response is incomplete."""
     is_csrf_refusal = False
     """Whether Django's CSRF check has responded to its request, in place of the view."""
+    commit_due = math.inf
+    """When a lock that only an open transaction still needs gets a warning."""
     _is_lock = False
     _ending_timeout = math.inf
     """The maximum time of one try to release or abandon it, in seconds."""
@@ -271,6 +277,11 @@ class Holding:
         """Whether the action can never end, because its event loop is closed."""
         return self._is_deserted is not None and self._is_deserted()
 
+    def ending_wait(self) -> float:
+        """How long a commit waits for the manager to end it: 0 unless that is under way."""
+        is_ending = self.due < math.inf and not self.time.is_inherited()
+        return self.cluster.timeout if is_ending else 0.0
+
     def has_inner(self) -> bool:
         """Whether its last command waits for the results of calls in its block."""
         return bool(self._inner)
@@ -288,6 +299,10 @@ class Holding:
         """Makes it end like a lock, which an error releases."""
         self._is_lock = True
         self.time.limit_hold(max_hold)
+
+    def expect_commit(self, is_expected: bool) -> None:
+        """Says whether its lock is held only until the end of a transaction."""
+        self.commit_due = clock.now() + self.time.lease if is_expected else math.inf
 
     def back_with_receipt(self, timeout: float) -> None:
         """Notes that retries find its result in a receipt. So one try to end it takes at most
