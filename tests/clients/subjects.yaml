@@ -20,7 +20,6 @@ rust:
       model: a struct is the model
       surrogate: a string cannot hold a lone surrogate
       middy: Middy is a library for Node.js
-      block-caught-failure: the client still completes if the action discards a failure before the commit
       join: &no-request-transaction the client has no transaction of a whole request to join
     once/outlive-lease: &dropped an action whose lease is lost is dropped
     lock/outlive-lease: *dropped

@@ -325,7 +325,6 @@
 - name: an action cannot hide a failure of its receipt
   wrappers: [once]
   databases: dialects
-  needs: [block-caught-failure]
   steps:
     - begin
     - transact: {no_table: true, catch: true}
