@@ -137,7 +137,22 @@ final class LockCall {
     }
   }
 
+  /** The caller's transaction has this lock, and may be waiting for this call. */
+  private void avoidWaitingForCaller(TransactionLock held) {
+    Duration lease = options.ofAcquire().lease;
+    Runnable giveUp =
+        () -> {
+          if (!held.hasTransactionEnded()) {
+            cancel(new LockWaitExceededException(name, lease));
+          }
+        };
+    cluster.wire.threads().after(Time.nanos(lease), giveUp);
+  }
+
   <T> CompletableFuture<T> runAsync(HeldLock.Call<? extends CompletionStage<T>, Exception> block) {
+    if (options.waitsForever()) {
+      TransactionLock.find(cluster, name).ifPresent(this::avoidWaitingForCaller);
+    }
     return cluster.deliver(
         granted,
         this::leave,

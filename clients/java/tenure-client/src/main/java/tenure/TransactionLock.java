@@ -23,7 +23,7 @@ final class TransactionLock {
   private BooleanSupplier isInTransaction;
 
   private boolean isRunning;
-  private boolean hasTransactionEnded;
+  private volatile boolean hasTransactionEnded;
   private Cause cause = Cause.LEFT;
 
   TransactionLock(Lease lease, OpenTransaction transaction) {
@@ -42,6 +42,10 @@ final class TransactionLock {
   /** Whether this thread holds a finished block's lock, also in a suspended transaction. */
   static boolean isAnyFinished() {
     return OF_THREAD.get().stream().anyMatch(it -> !it.isRunning);
+  }
+
+  boolean hasTransactionEnded() {
+    return hasTransactionEnded;
   }
 
   <T, X extends Throwable> T run(Action<T, X> block) throws X {

@@ -11,11 +11,14 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.security.access.AccessDeniedException;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.test.web.servlet.request.MockMvcRequestBuilders;
 import org.springframework.test.web.servlet.setup.MockMvcBuilders;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionSynchronization;
@@ -24,6 +27,7 @@ import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.bind.annotation.ExceptionHandler;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RestController;
+import tenure.internal.spring.WatchedManagers;
 
 /** With a receipt, the handler's commits count, or the response is a 500. */
 final class HandlerCommitsTest extends InTransactions {
@@ -81,6 +85,33 @@ final class HandlerCommitsTest extends InTransactions {
     assertThatThrownBy(() -> respond(key, 200, handler))
         .isInstanceOf(BadCredentialsException.class);
     assertThat(rows()).isOne();
+  }
+
+  @Test
+  void aDenialAfterAWriteIsStored() throws Exception {
+    for (int attempt = 0; attempt < 2; attempt++) {
+      var request = request(key);
+      request.setUserPrincipal(() -> "ada");
+      String response =
+          send(
+              filter(client).build(),
+              request,
+              lease -> {
+                purchases.add(key);
+                throw new AccessDeniedException("not yours");
+              });
+      assertThat(response).startsWith("403");
+    }
+    assertThat(rows()).isOne();
+  }
+
+  @Test
+  void aManagerMayHaveAnImmutableListOfListeners() {
+    var own = new JdbcTransactionManager(pool);
+    var listener = new TransactionExecutionListener() {};
+    own.setTransactionExecutionListeners(List.of(listener));
+    var watched = (JdbcTransactionManager) WatchedManagers.watch(own);
+    assertThat(watched.getTransactionExecutionListeners()).contains(listener);
   }
 
   @ParameterizedTest

@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.awaitility.Awaitility.await;
 
 import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.IntStream;
@@ -20,6 +21,7 @@ import tenure.Acquired;
 import tenure.HeldLock;
 import tenure.LeaseLostException;
 import tenure.LockOptions;
+import tenure.LockWaitExceededException;
 import tenure.Name;
 import tenure.Options;
 import tenure.Receipts;
@@ -97,6 +99,18 @@ final class LockInTransactionTest extends InTransactions {
     assertThat(state()).isEqualTo(State.ABSENT);
     rollBack(() -> locked(this::insert));
     assertThat(state()).isEqualTo(State.ABSENT);
+  }
+
+  @Test
+  void anAsyncCallDoesNotWaitForItsCallersLockForever() {
+    commit(
+        () -> {
+          locked(() -> {});
+          assertThat(client.async().lock(name, BRIEF, lock -> CompletableFuture.completedFuture(0)))
+              .failsWithin(Duration.ofSeconds(20))
+              .withThrowableThat()
+              .withCauseInstanceOf(LockWaitExceededException.class);
+        });
   }
 
   @Test

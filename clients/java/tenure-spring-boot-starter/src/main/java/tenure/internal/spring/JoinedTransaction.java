@@ -48,8 +48,12 @@ final class JoinedTransaction implements Transaction, ReceiptAdapter.Outer<Conne
   public void runBody(Runnable body) {
     hasBodyRun = true;
     TransactionSynchronizationManager.getSynchronizations().forEach(it -> it.savepoint(savepoint));
-    TransactionGuard.runJoined(body);
-    PersistenceContexts.flush();
+    TransactionGuard.runJoined(
+        holder,
+        () -> {
+          body.run();
+          PersistenceContexts.flush();
+        });
   }
 
   @Override

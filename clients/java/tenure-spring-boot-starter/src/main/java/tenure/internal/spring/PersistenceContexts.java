@@ -66,6 +66,17 @@ final class PersistenceContexts {
     return false;
   }
 
+  static boolean awaitsCommit() {
+    for (Object resource : resources().values()) {
+      if (resource instanceof EntityManagerHolder holder
+          && Libraries.HAS_HIBERNATE
+          && HibernateQueue.awaitsCommit(holder.getEntityManager())) {
+        return true;
+      }
+    }
+    return false;
+  }
+
   static void clear() {
     for (Object resource : resources().values()) {
       if (resource instanceof EntityManagerHolder holder

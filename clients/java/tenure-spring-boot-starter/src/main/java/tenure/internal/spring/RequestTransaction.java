@@ -48,6 +48,9 @@ public final class RequestTransaction {
   private Runnable endIsolation = () -> {};
   private String failure;
 
+  /** Whether a transaction that has committed left Hibernate work for the real commit. */
+  private boolean needsJpaCommit;
+
   RequestTransaction(Connection connection, ConnectionHolder holder, SessionActivity activity) {
     this.connection = connection;
     this.holder = holder;
@@ -66,6 +69,12 @@ public final class RequestTransaction {
       return Optional.of(
           "its transaction was rolled back as a whole, by the database or by a transaction manager"
               + " that is not a bean of Spring's own class");
+    }
+    if (failure == null && needsJpaCommit && PersistenceContexts.isRollbackOnly()) {
+      return Optional.of(
+          "Hibernate cannot separate the audit rows, cache entries or listeners of a transaction"
+              + " that has committed from those of one that has rolled back: use propagation"
+              + " REQUIRES_NEW for one of them, or @IdempotentEndpoint(receipt = \"false\")");
     }
     return Optional.ofNullable(failure);
   }
@@ -131,6 +140,7 @@ public final class RequestTransaction {
   }
 
   void commit() {
+    needsJpaCommit |= !PersistenceContexts.isRollbackOnly() && PersistenceContexts.awaitsCommit();
     try {
       connection.releaseSavepoint(outermost.savepoint);
     } catch (SQLException error) {
@@ -143,6 +153,10 @@ public final class RequestTransaction {
 
   void rollBack() {
     Outermost undone = outermost;
+    if (!isReadOnly() && PersistenceContexts.awaitsCommit()) {
+      // A commit in JPA would audit and cache what this rollback undoes.
+      PersistenceContexts.setRollbackOnly();
+    }
     try {
       // Spring has rolled a nested transaction back to its own, earlier savepoint.
       if (!undone.status.isNested()) {

@@ -132,7 +132,7 @@ public final class TransactionGuard implements TransactionSynchronization {
     }
     if (discardsUnsaved && ManagedDataSource.isJpa(guard.manager)) {
       guard.readOnly = null;
-      guard.unsaved = UnsavedChanges.of(guard.manager, guard.isOpenInView);
+      guard.unsaved = UnsavedChanges.of(guard.manager, guard.isOpenInView, guard.request);
     }
     return guard.request;
   }
@@ -301,7 +301,7 @@ public final class TransactionGuard implements TransactionSynchronization {
         : null;
   }
 
-  static void runJoined(Runnable body) {
+  static void runJoined(ConnectionHolder joined, Runnable body) {
     TransactionGuard guard = CURRENT.get();
     if (guard == null) {
       body.run();
@@ -309,9 +309,26 @@ public final class TransactionGuard implements TransactionSynchronization {
     }
     guard.openReceipts++;
     try {
-      body.run();
+      if (isInRequest() && guard.request.isBetweenTransactions() && joined == guard.holder.get()) {
+        guard.runAsOutermost(body);
+      } else {
+        body.run();
+      }
     } finally {
       guard.openReceipts--;
+    }
+  }
+
+  /** Without a key, the services in a receipt's body would share the receipt's transaction. */
+  private void runAsOutermost(Runnable body) {
+    TransactionStatus transaction = manager.getTransaction(TransactionDefinition.withDefaults());
+    try {
+      body.run();
+      manager.commit(transaction);
+    } finally {
+      if (!transaction.isCompleted()) {
+        manager.rollback(transaction);
+      }
     }
   }
 

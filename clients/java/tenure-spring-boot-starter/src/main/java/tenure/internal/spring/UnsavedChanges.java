@@ -21,12 +21,14 @@ final class UnsavedChanges {
   private final EntityManager entities;
   private final FlushModeType flushMode;
   private final BooleanSupplier isOpenInView;
+  private final RequestTransaction request;
 
   /** What would have been a whole transaction without the receipt, or null. */
   private Object outermost;
 
-  private UnsavedChanges(EntityManagerFactory factory, BooleanSupplier isOpenInView) {
-
+  private UnsavedChanges(
+      EntityManagerFactory factory, BooleanSupplier isOpenInView, RequestTransaction request) {
+    this.request = request;
     this.isOpenInView = isOpenInView;
     entities =
         ((EntityManagerHolder) TransactionSynchronizationManager.getResource(factory))
@@ -36,10 +38,13 @@ final class UnsavedChanges {
   }
 
   /** Begins in the manager's open transaction. */
-  static UnsavedChanges of(PlatformTransactionManager manager, BooleanSupplier isOpenInView) {
+  static UnsavedChanges of(
+      PlatformTransactionManager manager,
+      BooleanSupplier isOpenInView,
+      RequestTransaction request) {
     checkWatched(manager);
     return new UnsavedChanges(
-        ((JpaTransactionManager) manager).getEntityManagerFactory(), isOpenInView);
+        ((JpaTransactionManager) manager).getEntityManagerFactory(), isOpenInView, request);
   }
 
   /** Unless the manager reports its transactions, their writes would be discarded too. */
@@ -57,6 +62,9 @@ final class UnsavedChanges {
   void begin(Object transaction, boolean isReadOnly) {
     if (outermost != null) {
       return;
+    }
+    if (!isOpenInView.getAsBoolean()) {
+      refuseBareWrite();
     }
     outermost = transaction;
     separateContexts();
@@ -109,8 +117,17 @@ final class UnsavedChanges {
 
   /** The handler has returned. */
   void discard() {
+    refuseBareWrite();
     if (mayHaveChanges()) {
       entities.clear();
+    }
+  }
+
+  /** Without a key, Spring would have refused the call. */
+  private void refuseBareWrite() {
+    if (Libraries.HAS_HIBERNATE && HibernateQueue.hasInsertOrDelete(entities)) {
+      throw request.refuse(
+          "its handler has called persist or remove outside a transaction: add @Transactional");
     }
   }
 

@@ -2,6 +2,7 @@ package tenure.internal.spring;
 
 import java.io.Serializable;
 import java.lang.reflect.Modifier;
+import java.util.ArrayList;
 import javax.sql.DataSource;
 import org.springframework.core.InfrastructureProxy;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
@@ -43,7 +44,10 @@ public final class WatchedManagers {
       return bean;
     }
     copyFields(bean.getClass(), bean, copy);
-    ((ConfigurableTransactionManager) copy).addListener(new Nested());
+    var watched = (ConfigurableTransactionManager) copy;
+    var listeners = new ArrayList<>(watched.getTransactionExecutionListeners());
+    listeners.add(new Nested());
+    watched.setTransactionExecutionListeners(listeners);
     return copy;
   }
 

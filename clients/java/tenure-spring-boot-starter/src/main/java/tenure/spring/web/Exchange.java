@@ -151,10 +151,17 @@ final class Exchange implements AsyncListener {
               if (!Statuses.isDenial(thrown) || transaction.failure().isPresent()) {
                 throw thrown;
               }
-              // Spring Security responds later, and the handler may have counted a failed attempt.
-              denial.set(thrown);
-              hasReturned.set(true);
-              return null;
+              if (Statuses.isAccessDenied(thrown)
+                  && request.getUserPrincipal() != null
+                  && transaction.mayHaveWritten()) {
+                // Spring Security's own 403 would come too late for the receipt.
+                held.sendError(HttpServletResponse.SC_FORBIDDEN);
+              } else {
+                // Spring Security responds later, and the handler may have counted a failed login.
+                denial.set(thrown);
+                hasReturned.set(true);
+                return null;
+              }
             }
             hasReturned.set(true);
             return responseToCommit(transaction);

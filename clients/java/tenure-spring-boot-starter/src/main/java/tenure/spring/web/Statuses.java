@@ -16,10 +16,11 @@ final class Statuses {
   /** These ask for the request again, and do not say how far it got. */
   private static final Set<Integer> CUT_OFF = Set.of(408, 419, 499, 504);
 
-  private static final Set<String> DENIALS =
-      Set.of(
-          "org.springframework.security.core.AuthenticationException",
-          "org.springframework.security.access.AccessDeniedException");
+  private static final String UNAUTHENTICATED =
+      "org.springframework.security.core.AuthenticationException";
+
+  private static final String ACCESS_DENIED =
+      "org.springframework.security.access.AccessDeniedException";
 
   private static final int MAX_CAUSES = 32;
 
@@ -34,11 +35,19 @@ final class Statuses {
    * Whether an outer filter of Spring Security turns the exception into a 401, a 403 or a login.
    */
   static boolean isDenial(Throwable thrown) {
+    return hasCause(thrown, UNAUTHENTICATED) || isAccessDenied(thrown);
+  }
+
+  static boolean isAccessDenied(Throwable thrown) {
+    return hasCause(thrown, ACCESS_DENIED);
+  }
+
+  private static boolean hasCause(Throwable thrown, String className) {
     return Stream.iterate(thrown, Objects::nonNull, Throwable::getCause)
         .limit(MAX_CAUSES)
         .flatMap(
             it -> Stream.<Class<?>>iterate(it.getClass(), Objects::nonNull, Class::getSuperclass))
-        .anyMatch(type -> DENIALS.contains(type.getName()));
+        .anyMatch(type -> type.getName().equals(className));
   }
 
   /** For a response that is not stored. */
