@@ -73,6 +73,9 @@ def run_block(code: str, folder: Path) -> None:
         command = [STAND_INS / "django_site.py", "example.py"]
     elif "flask_login" in code:
         command = [STAND_INS / "flask_site.py", "example.py"]
+    if "app.add_middleware" in code:
+        # Starlette constructs its middleware at the first request.
+        code += "\napp.build_middleware_stack()\n"
     (folder / "example.py").write_text(code)
     with cluster(folder) as address:
         run(sys.executable, *command, cwd=folder, PYTHONPATH=LIBRARY, TENURE_ENDPOINTS=address)
