@@ -72,9 +72,6 @@ def test_a_disconnect_does_not_stop_a_handler(
     cluster: Cluster, engine: Any, key: str, tmp_path: Path, server: str
 ) -> None:
     (tmp_path / "shop.py").write_text(SITE)
-    if server == "granian":
-        install = [sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check"]
-        subprocess.run([*install, "--target", str(tmp_path), "granian==3.0.0"], check=True)
     with socket.create_server(("127.0.0.1", 0)) as reserved:
         port = reserved.getsockname()[1]
     flags = SERVERS[server].format(port=port).split()
