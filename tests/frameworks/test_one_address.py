@@ -86,7 +86,7 @@ def test_the_commands_for_records(cluster: OneAddress) -> None:
 
 
 def test_the_commands_for_operators(cluster: OneAddress) -> None:
-    for command in (*OPERATOR, "cluster snapshot", "steal policy payouts manual", "log-name a b"):
+    for command in (*OPERATOR, "cluster snapshot", "lease policy payouts manual", "log-name a b"):
         ok(cluster, command)
 
 
