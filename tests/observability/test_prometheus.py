@@ -26,10 +26,14 @@ def test_all_metrics_exist_all_panels_have_data_and_dead_nodes_raise_alerts(dev)
     cluster = dev("--secure")
     assert cluster.run("quota", "set", "mail", "--records", "10").returncode == 0
     cluster.client.once("mail", "k", lambda: None)
+    credential = cluster.folder / "monitoring"
+    created = cluster.run("credential", "create", "--role", "monitoring", "--out", str(credential))
+    assert created.returncode == 0, created
     job = {
         "job_name": "tenure",
         "scheme": "https",
         "tls_config": {"ca_file": cluster.access["ca"]},
+        "authorization": {"credentials_file": str(credential)},
         "static_configs": [{"targets": [node["http"] for node in cluster.nodes.values()]}],
     }
     often = {"scrape_interval": "1s", "evaluation_interval": "1s"}
