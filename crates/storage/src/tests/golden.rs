@@ -14,6 +14,7 @@ use tenure_state_machine::access::{
 };
 use tenure_state_machine::placement::{PlacementChange, Preference};
 use tenure_state_machine::quota::{CountRecords, Counting, QuotaChange, QuotaLimits};
+use tenure_state_machine::snapshot::hex;
 use tenure_state_machine::{
     Acquire, Attempt, ClusterVersion, Command, Complete, Entry, Erase, EraseMany, Extend,
     Fingerprint, Holder, Incarnation, Name, NameKey, Payload, Purge, Reached, Release, Token,
@@ -213,8 +214,4 @@ fn write_golden(disk: &SimulatedDisk, name: &str, wanted: fn(&[u8]) -> bool) {
             .unwrap();
         }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
