@@ -11,6 +11,7 @@ from urllib.request import urlopen
 
 import pytest
 
+from chromium import chromium
 from harness import dev as dev_cluster
 from harness.processes import Process
 from harness.waiting import wait_for
@@ -86,3 +87,9 @@ class Dev:
 def dev(tmp_path):
     with ExitStack() as stack:
         yield lambda *flags, **settings: Dev(stack, tmp_path, flags, settings)
+
+
+@pytest.fixture
+def browser():
+    with chromium() as browser:
+        yield browser

@@ -24,6 +24,7 @@ from tenure import (
     FingerprintMismatch,
     Replay,
     Unsure,
+    idempotency_key,
     portable_fingerprint,
     receipts,
 )
@@ -192,7 +193,7 @@ def payments(run: Run) -> None:
 
     # A holder charges 1200, and dies.
     page.client.lease("payments", "order-1", fingerprint=portable_fingerprint(1200)).abandon()
-    charge(1200, "payments/order-1")
+    charge(1200, idempotency_key("payments", "order-1"))
     with pytest.raises(ValueError, match="another amount"):
         page.pay("order-1", 9900)
     assert page.pay("order-1", 1200) == page.pay("order-1", 1200) == {"cents": 1200}

@@ -6,12 +6,21 @@ export const isLoggedIn = () => sessionStorage.getItem(CREDENTIAL) !== null;
 export const logIn = (credential) => sessionStorage.setItem(CREDENTIAL, credential);
 export const logOut = () => sessionStorage.removeItem(CREDENTIAL);
 
+// A logout on another node cannot reach this origin's storage. So only a reload keeps the credential,
+// and a return to this page, as by Back, ends it.
+if (performance.getEntriesByType("navigation")[0]?.type !== "reload") logOut();
+addEventListener("pageshow", ({ persisted }) => {
+  if (!persisted) return;
+  logOut();
+  document.body.hidden = true;
+  location.reload();
+});
+
 /** A refusal of the node, or the lack of an answer. */
 class Problem extends Error {
-  constructor({ code, detail, outcome, verb }) {
-    super(
-      code === "permission_denied" ? `This credential lacks the permission “${verb}”.` : detail,
-    );
+  constructor({ code, detail, outcome, verb }, scope) {
+    const lack = `This credential lacks the permission “${verb}”${scope ? ` on “${scope}”` : ""}.`;
+    super(code === "permission_denied" ? lack : detail);
     this.code = code;
     /** Whether it is certain that nothing was changed. */
     this.isRefused = outcome === "refused";
@@ -19,7 +28,7 @@ class Problem extends Error {
 }
 
 /** Returns what `read` makes of a successful response, or throws a Problem. */
-async function send(method, path, { body, node, read }) {
+async function send(method, path, { body, node, scope, read }) {
   const headers = {
     ...(isLoggedIn() && { authorization: `Bearer ${sessionStorage.getItem(CREDENTIAL)}` }),
     ...(node && { "x-tenure-node": node }),
@@ -35,12 +44,12 @@ async function send(method, path, { body, node, read }) {
     throw new Problem({ code: "no_answer", detail: "This node is not responding." });
   }
   if (response.status === 401) dispatchEvent(new Event("unauthenticated"));
-  throw new Problem(problem);
+  throw new Problem(problem, scope);
 }
 
-/** Returns the body of the response, or throws a Problem. */
-export const call = (method, path, body) =>
-  send(method, `v1/${path}`, { body, read: (response) => response.json() });
+/** Returns the body of the response, or throws a Problem, which names `scope`. */
+export const call = (method, path, body, scope = body?.scope) =>
+  send(method, `v1/${path}`, { body, scope, read: (response) => response.json() });
 
 /** The metrics of a member, in the Prometheus text format. */
 export const metricsOf = (node) =>
@@ -71,8 +80,8 @@ export const maySettle = (scope) =>
 export const listable = () => grants?.scopes.filter(({ verbs }) => verbs.includes("list")) ?? [];
 
 /** A read for a page. It throws once the operator has left that page, so no late answer is shown. */
-export async function get(path, query, signal) {
-  const answer = await call("GET", `${path}?${new URLSearchParams(query)}`);
+export async function get(path, query, signal, scope) {
+  const answer = await call("GET", `${path}?${new URLSearchParams(query)}`, undefined, scope);
   signal.throwIfAborted();
   return answer;
 }

@@ -24,14 +24,15 @@ export function confirm({ title, effect, fields = [], check, change }) {
     if (result.textContent) return;
     [result.textContent, close.textContent, confirmed.disabled] = ["Working…", "Close", true];
     close.focus();
-    const text = await change(form).then(done, explain);
+    const [text, isDone] = await change(form).then(
+      (said) => [typeof said === "string" ? said : "Done.", true],
+      (problem) => [explain(problem), false],
+    );
     // The dialog may be about another change by now.
-    if (form.onsubmit === submit) result.textContent = text;
+    if (form.onsubmit === submit) [result.textContent, confirmed.disabled] = [text, isDone];
   };
   dialog.showModal();
 }
-
-const done = (text) => (typeof text === "string" ? text : "Done.");
 
 function explain(problem) {
   const outcome = problem.isRefused

@@ -35,3 +35,15 @@ export const words = (name) => name.replaceAll("_", " ");
 /** Scopes and prefixes, as a role names them. */
 export const patterns = (list) =>
   list.map(({ scope, scope_prefix }) => scope ?? `${scope_prefix}*`).join(", ");
+
+export const timeOfDay = () => new Date().toTimeString().slice(0, 8);
+
+/** Whitespace other than a space, and characters that a browser does not draw. */
+const INVISIBLE = /[^\S ]|\p{C}/gu;
+const escaped = (character) => `\\u{${character.codePointAt(0).toString(16)}}`;
+
+/** A scope or a key, in quotes if it could otherwise be overlooked or taken for another one. */
+export function distinct(name) {
+  const quoted = JSON.stringify(name).replace(INVISIBLE, escaped);
+  return /^[ "]| $| {2}|^\.\.?$/.test(name) || name.search(INVISIBLE) >= 0 ? quoted : name;
+}

@@ -2,7 +2,7 @@
 
 import { get, may, repeat } from "./api.js";
 import { bad, byId, row, update } from "./dom.js";
-import { patterns } from "./format.js";
+import { patterns, timeOfDay } from "./format.js";
 import { isExpired, oldestFirst, recordRow } from "./rows.js";
 
 const AGES = [
@@ -43,7 +43,7 @@ export function countLeases(signal) {
         draw(ages);
         note.textContent = `Counting: page ${read}…`;
       }
-      const time = new Date().toTimeString().slice(0, 8);
+      const time = timeOfDay();
       const isAll = query.page_token === null;
       const extent = isAll ? `as of ${time}` : "among the first records";
       drawExpired(expired, now_ms, limits ? `${extent}, in ${patterns(limits)}` : extent);

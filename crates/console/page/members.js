@@ -42,6 +42,16 @@ export const consoleOf = (member) => `${location.protocol}//${member.http}/conso
 const isSilent = ({ id, silent_ms }, history) =>
   typeof silent_ms === "number" ? silent_ms >= SILENT_MS : !history.members[id];
 
+/** How many more voters may fall silent. It is negative without a majority. */
+function spareVoters({ cluster, history }) {
+  const voters = cluster.members.filter(({ role }) => role !== "learner");
+  return Math.floor((voters.length - 1) / 2) - voters.filter((it) => isSilent(it, history)).length;
+}
+
+/** `text`, which names the leader, with a warning if that cannot commit anything. */
+export const asLeader = (text, seen) =>
+  seen.history.samples.length >= 2 && spareVoters(seen) < 0 ? bad(`${text}, no majority`) : text;
+
 /** The level and the text of the line at the top. */
 export function health({ cluster, history }) {
   if (cluster.leader === null) {
@@ -59,8 +69,7 @@ export function health({ cluster, history }) {
     .join("");
   if (silent.length === 0)
     return [degraded ? "warn" : "good", `${leads} All members respond.${degraded}`];
-  const voters = (members) => members.filter(({ role }) => role !== "learner").length;
-  const spare = Math.floor((voters(cluster.members) - 1) / 2) - voters(silent);
+  const spare = spareVoters({ cluster, history });
   const missing = `No response from node ${silent.map(({ id }) => id).join(", ")}.`;
   if (spare < 0) return ["bad", `No majority. ${missing} Nothing can be acquired without one.`];
   const margin = spare === 0 ? " One more failure stops all writes." : "";
@@ -93,7 +102,7 @@ export function drawMembers({ cluster, history }) {
       isThisNode
         ? `${member.id} (this)`
         : html("a", { href: consoleOf(member) }, `node ${member.id}`),
-      member.role,
+      member.role === "leader" ? asLeader(member.role, { cluster, history }) : member.role,
       [member.http, member.rpc].map((address) => html("div", {}, address)),
       member.region,
       isSilent(member, history) ? bad("silent") : vitals && count(ahead - vitals.applied_index),

@@ -3,7 +3,7 @@
 import { may } from "./api.js";
 import { bad, byId, fact, html, row, update } from "./dom.js";
 import { count, latency, rough, words } from "./format.js";
-import { drawMembers } from "./members.js";
+import { asLeader, drawMembers } from "./members.js";
 import { linear, logarithmic, plot } from "./plot.js";
 
 const CLASSES = [
@@ -35,7 +35,9 @@ export function drawOverview({ cluster, history, storage }) {
   const last = samples.at(-1);
   const total = (name) => samples.reduce((sum, sample) => sum + answers(sample, name), 0);
   const tiles = {
-    Leader: cluster && (cluster.leader ? `node ${cluster.leader.id}` : bad("none")),
+    Leader:
+      cluster &&
+      (cluster.leader ? asLeader(`node ${cluster.leader.id}`, { cluster, history }) : bad("none")),
     Term: cluster?.term,
     Records: storage?.records === undefined ? undefined : count(storage.records),
     "Backup age": storage && backupAge(storage),

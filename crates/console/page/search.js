@@ -3,16 +3,23 @@
 import { fitsPath, get, keysPath } from "./api.js";
 import { byId } from "./dom.js";
 import { patterns } from "./format.js";
-import { isExpired, oldestFirst, recordRow } from "./rows.js";
+import { PRINCIPAL_HASH, isExpired, oldestFirst, recordRow } from "./rows.js";
 
 /** The most pages of a listing that one click reads. A page may be empty if few records match. */
 const PAGES = 20;
-/** A search for a key pauses after this many records, and no more expired leases are shown. */
+/** A search for a key pauses after this many records, and a click shows this many expired leases. */
 const ROWS = 1000;
 const FIELDS = ["scope", "match", "prefix", "principal", "state"];
 const PREFIX_HINT = ' To search all scopes that begin with this text, match by "scope prefix".';
+const SPACE_HINT = " Your text begins or ends with a space, which must match too.";
 
-const [form, found, note, more] = ["search", "found", "found-note", "more-records"].map(byId);
+const [form, found, note] = ["search", "found", "found-note"].map(byId);
+const [more, error] = ["more-records", "more-error"].map(byId);
+
+// For the way back.
+found.onclick = ({ target }) => {
+  if (target.hash) history.replaceState({ rows: found.rows.length, opened: target.hash }, "");
+};
 
 form.oninput = () => (form.scope.required = form.principal.value !== "");
 form.onsubmit = (event) => {
@@ -22,7 +29,7 @@ form.onsubmit = (event) => {
   dispatchEvent(new Event("hashchange"));
 };
 
-/** The requests of a search. For a key: the scope itself, then the scopes that begin with it. */
+/** The requests of a search. For a key: the scope itself, then the other scopes that match. */
 function sourcesOf(scope, prefix, principal, state, isPrefix) {
   const query = state === "expired" ? { state: "in_progress", page_size: 1000 } : { state };
   const scopes = isPrefix ? { scope_prefix: scope } : { service: scope, principal };
@@ -31,10 +38,16 @@ function sourcesOf(scope, prefix, principal, state, isPrefix) {
   const listing = fitsPath(scope)
     ? { path: keysPath(scope), query: { ...query, prefix }, has: isListed }
     : { path: "records", query, has: isListed };
+  // A name covers the scopes of that service's principals, and no longer names.
+  const isName = scope && !isPrefix && !principal;
+  const start = isName ? scope.replace(/\.?$/, ".") : scope;
   const byKey = {
     path: "find",
-    query: { scope_prefix: scope, key: prefix, principal },
-    has: (record) => record.scope !== scope,
+    query: { scope_prefix: start, key: prefix, principal },
+    has: (record) =>
+      isName
+        ? record.scope.replace(PRINCIPAL_HASH, ".") === start && PRINCIPAL_HASH.test(record.scope)
+        : record.scope !== scope,
   };
   return principal || !scope ? [byKey] : [listing, byKey];
 }
@@ -48,20 +61,23 @@ export function openSearch(signal, asked) {
   const isPrefix = match === "prefix" && !principal;
   const scope = isPrefix ? given.replace(/\*$/, "") : given;
   const [sources, records] = [sourcesOf(scope, prefix, principal, state, isPrefix), []];
-  const hint = !isPrefix && /[*/]$/.test(scope) ? PREFIX_HINT : "";
+  const hint =
+    (!isPrefix && /[*/]$/.test(scope) ? PREFIX_HINT : "") +
+    ([scope, prefix, principal].some((text) => text !== text.trim()) ? SPACE_HINT : "");
   const sorts = state === "expired";
   const inState = (record) => (sorts ? isExpired(record) : !state || record.state === state);
-  let [scopes, limits] = [0, undefined];
+  let [scopes, limits, now_ms, shown] = [0, undefined, 0, 0];
+  const row = (record) => recordRow("found", record, now_ms);
 
   async function readPage() {
     const { path, query, has } = sources[0];
-    const page = await get(path, query, signal).catch((problem) => {
+    const page = await get(path, query, signal, given).catch((problem) => {
       // A credential for `shop.*` may not list `shop` itself.
       if (problem.code !== "permission_denied" || sources.length === 1) throw problem;
       return { records: [], next_page_token: null };
     });
     const news = page.records.filter(has).filter(inState);
-    const row = (record) => recordRow("found", record, page.at.now_ms);
+    now_ms = page.at?.now_ms ?? now_ms;
     records.push(...news);
     if (sorts) found.replaceChildren(...records.sort(oldestFirst).slice(0, ROWS).map(row));
     else found.append(...news.map(row));
@@ -73,7 +89,7 @@ export function openSearch(signal, asked) {
 
   function summary() {
     if (sources.length > 0) return `${records.length} found so far.`;
-    if (sorts && records.length > ROWS) return `The oldest ${ROWS} of ${records.length}.`;
+    if (records.length > shown) return `The oldest ${shown} of ${records.length}.`;
     if (records.length > 0) return `${records.length} found.`;
     if (prefix) return "No record matches. To search a service, enter the whole key.";
     if (scope) return "No record matches. Check the scope, or leave it empty to search all scopes.";
@@ -87,6 +103,7 @@ export function openSearch(signal, asked) {
     return `${summary()} This credential may list only: ${patterns(limits)}`;
   }
 
+  /** Shows more rows. Returns whether that has worked, and there are still more. */
   async function search() {
     const before = records.length;
     const continues = (read) =>
@@ -94,20 +111,36 @@ export function openSearch(signal, asked) {
       (sources[0].path === "find"
         ? records.length < before + ROWS
         : read < PAGES && records.length === before);
-    more.hidden = true;
+    [more.hidden, error.textContent] = [true, ""];
     try {
       for (let read = 0; sources.length > 0 && continues(read); read++) {
         note.textContent = scopes > 0 ? `Searching: ${scopes} scopes so far…` : "Searching…";
         await readPage();
       }
+      shown = sorts ? Math.min(shown + ROWS, records.length) : records.length;
+      found.append(...records.slice(found.rows.length, shown).map(row));
       note.textContent = coverage() + (records.length === 0 ? hint : "");
-      more.hidden = sources.length === 0;
+      [more.hidden, more.textContent] = [sources.length === 0 && shown === records.length, "More"];
+      return !more.hidden;
     } catch (problem) {
-      if (!signal.aborted) note.textContent = problem.message;
+      if (signal.aborted) return false;
+      note.textContent = records.length > 0 ? `Incomplete: ${summary()}` : problem.message;
+      if (records.length > 0) error.textContent = `The list is incomplete. ${problem.message}`;
+      [more.hidden, more.textContent] = [problem.code === "permission_denied", "Retry"];
+      return false;
     }
+  }
+
+  /** After Back, shows as many rows as before, and the one that was opened. */
+  async function resume({ rows = 0, opened }) {
+    while ((await search()) && shown < rows);
+    const link = [...found.querySelectorAll("a")].find(({ hash }) => hash === opened);
+    if (signal.aborted || link === undefined) return;
+    link.focus({ preventScroll: true });
+    link.scrollIntoView({ block: "center" });
   }
 
   found.replaceChildren();
   more.onclick = search;
-  search();
+  resume(history.state ?? {});
 }

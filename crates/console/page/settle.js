@@ -45,7 +45,10 @@ export function offerEnds(name, { state, token, holder, lease_left_ms } = {}) {
         title: `${verb}: token ${token}${holder && ` of ${holder}`}?`,
         effect: `Scope ${JSON.stringify(name.scope)}, key ${JSON.stringify(name.key)}. ${effect}`,
         fields: completes ? ["reason", "text", "type", isHttp && "status"] : ["reason"],
-        check: (form) => completes && checkResult(form, isHttp),
+        check: (form) =>
+          form.reason.value.trim() === ""
+            ? "Enter a reason for the audit log."
+            : completes && checkResult(form, isHttp),
         change,
       });
   }

@@ -12,7 +12,8 @@
 //! - Text from the cluster never becomes markup. Only `page/dom.js` makes elements, and the
 //!   policy in [`HEADERS`] forbids every way to turn a string into HTML or script.
 //! - The credential is in the tab's `sessionStorage`, and is sent only in a header to the node
-//!   that served the page. There is no cookie, so no other site can act with it.
+//!   that served the page. There is no cookie, so no other site can act with it. It lasts only
+//!   until the tab leaves this node's console.
 //! - Each change is confirmed in a dialog that says what will happen. No link causes a change.
 //! - All files together have less than 150 KiB, and load nothing from elsewhere.
 //!
