@@ -10,6 +10,7 @@ import uuid
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import ClassVar
 
 import psycopg
 import pytest
@@ -35,11 +36,20 @@ TABLES = [
 
 
 class Provider(BaseHTTPRequestHandler):
-    """Like most mocks, it ignores Idempotency-Key."""
+    """Like most mocks, it ignores Idempotency-Key. A GET says whether its path was written to."""
+
+    written: ClassVar[set[str]] = set()
+
+    def do_GET(self) -> None:
+        self.respond(self.path in self.written)
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
-        body = json.dumps({"object": "charge", "id": f"ch_{uuid.uuid4().hex}"}).encode()
+        self.written.add(self.path)
+        self.respond({"object": "charge", "id": f"ch_{uuid.uuid4().hex}"})
+
+    def respond(self, value: object) -> None:
+        body = json.dumps(value).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()

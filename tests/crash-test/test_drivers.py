@@ -106,6 +106,14 @@ def test_pymysql_with_a_bare_port(crash_test: CrashTest, mariadb: list[str]) -> 
     )
 
 
+def test_a_write_inside_set_statement(crash_test: CrashTest, mariadb: list[str]) -> None:
+    flags = [*mariadb, "--via", "DB_PORT", "--only", "break"]
+    command = service("manual_commit", "with_timeouts")
+    summary = crash_test.expect("invalid", flags, [*command, "careless"])
+    assert names(summary)[-1] == "break DB_PORT at insert orders"
+    crash_test.expect("valid", flags, command)
+
+
 @pytest.mark.parametrize("earlier_requests", [0, 6])
 def test_pgjdbc(crash_test: CrashTest, database: str, earlier_requests: int) -> None:
     crash_test.variables["JDBC_URL"] = f"jdbc:{database.replace('tenure@', '')}&user=tenure"

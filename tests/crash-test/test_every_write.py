@@ -9,6 +9,7 @@ from rig import (
     MESSAGE,
     ORDERS,
     REQUEST,
+    SKIP,
     VIA,
     CrashTest,
     finding,
@@ -65,7 +66,6 @@ def test_the_steps_are_printed_without_those_of_a_poller(crash_test: CrashTest) 
     lines = crash_test.finish(run, "valid").splitlines()
     steps = [line.partition("step: ")[2] for line in lines if "step: " in line]
     assert steps == [INSERT, f"DATABASE_URL {COMMIT}"]
-    assert "not covered: errors of database reads that do not contain the key" in lines
     assert "not covered: writes without the key that the idle service also makes" in lines
 
 
@@ -76,23 +76,26 @@ def test_the_steps_are_printed_without_those_of_a_poller(crash_test: CrashTest) 
         pytest.param(MESSAGE, worker("acknowledge_first", "no_receipt"), id="send"),
     ],
 )
-def test_background_work_is_not_broken_without_recovery(
+def test_skipped_background_work_is_not_tested_unless_that_is_accepted(
     crash_test: CrashTest, delivery: list[str], command: list[str]
 ) -> None:
     flags = [*delivery, *ORDERS, *VIA, "--only", "duplicate", "--only", "kill before DATABASE_URL"]
-    summary = crash_test.expect("valid", flags, command)
+    (why,) = crash_test.expect("not tested", flags, command)["not_tested"]
+    assert "--recovery skip" in why
+    summary = crash_test.expect("valid", [*flags, *SKIP], command)
     assert names(summary) == ["duplicate"]
+    assert summary["skipped"]
     assert is_listed(summary, "insert", "background work", "--recovery")
 
 
 def test_a_run_with_only_background_work_is_not_tested(crash_test: CrashTest) -> None:
-    flags = [*FLAGS, "--only", f"kill before {INSERT}"]
+    flags = [*FLAGS, *SKIP, "--only", f"kill before {INSERT}"]
     (why,) = crash_test.expect("not tested", flags, service("writes", "late_write"))["not_tested"]
     assert "--recovery" in why
 
 
 def test_an_outbox_with_a_long_job_lock_is_valid(crash_test: CrashTest) -> None:
-    summary = crash_test.expect("valid", FLAGS, service("writes", "outbox", "poller"))
+    summary = crash_test.expect("valid", [*FLAGS, *SKIP], service("writes", "outbox", "poller"))
     assert "kill before DATABASE_URL insert jobs" in names(summary)
     assert is_listed(summary, "commit after delete jobs", "--recovery")
 

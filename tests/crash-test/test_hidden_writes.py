@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import threading
+
+import psycopg
 import pytest
 
 from rig import (
@@ -9,6 +12,7 @@ from rig import (
     ORDERS,
     OWN,
     REQUEST,
+    SKIP,
     VIA,
     CrashTest,
     count,
@@ -51,12 +55,12 @@ def test_a_commit_after_the_response_is_broken_without_recovery(crash_test: Cras
 def test_a_store_without_a_relay_may_hold_a_job(crash_test: CrashTest) -> None:
     flags = [*FLAGS, *ORDERS, *VIA, "--only", "duplicate", "--only", "kill before"]
     command = service("dependency", "redis")
-    summary = crash_test.expect("valid", [*flags, "--patience", "15s"], command)
+    summary = crash_test.expect("valid", [*flags, "--patience", "15s", *SKIP], command)
     assert is_listed(summary, "commit after insert orders", "--recovery")
 
 
 def test_a_late_commit_after_a_committed_write_is_background_work(crash_test: CrashTest) -> None:
-    flags = [*FLAGS, *ORDERS, *VIA, "--only", "kill before"]
+    flags = [*FLAGS, *ORDERS, *VIA, *SKIP, "--only", "kill before"]
     summary = crash_test.expect("valid", flags, service("dependency", "commit_first"))
     assert names(summary) == ["kill before DATABASE_URL commit after insert orders"]
     assert is_listed(summary, "commit after delete jobs", "--recovery")
@@ -79,6 +83,30 @@ def test_a_step_is_broken(
     last = crash_test.expect("invalid", flags, service("hidden", handler, "careless"))["trials"][-1]
     assert (last["name"], last["findings"][0]["kind"]) == (trial, "missing")
     assert trial in names(crash_test.expect("valid", flags, service("hidden", handler)))
+
+
+def test_a_notification_is_a_write(crash_test: CrashTest) -> None:
+    """No table shows a notification, so the listener stores it."""
+
+    def listen() -> None:
+        while not has_ended.is_set():
+            for notification in list(db.notifies(timeout=0.05)):
+                db.execute("SELECT credit(%s)", [int(notification.payload)])
+
+    flags, has_ended = [*FLAGS, *ORDERS, *CREDITS, "--only", "break"], threading.Event()
+    with psycopg.connect(crash_test.variables["DATABASE_URL"], autocommit=True) as db:
+        db.execute("LISTEN orders")
+        listener = threading.Thread(target=listen)
+        listener.start()
+        try:
+            summary = crash_test.expect(
+                "invalid", flags, service("hidden", "notification", "careless")
+            )
+            assert names(summary)[-1] == "break DATABASE_URL at select pg_notify"
+            crash_test.expect("valid", flags, service("hidden", "notification"))
+        finally:
+            has_ended.set()
+            listener.join()
 
 
 @pytest.mark.parametrize("counts", [ORDERS, [*ORDERS, *count("claims")]], ids=["alone", "of two"])

@@ -25,7 +25,8 @@ def test_a_unique_key_passes_all_trials_without_a_cluster(crash_test: CrashTest)
     ]
     crash_test.variables["TENURE_ENDPOINTS"] = ""
     summary = crash_test.expect("valid", UNIQUE, command)
-    assert list(summary) == ["not_covered", "not_tested", "seconds", "trials", "verdict"]
+    assert list(summary) == ["not_covered", "not_tested", "seconds", "skipped", "trials", "verdict"]
+    assert len(summary["not_covered"]) == 2, "only the 409 and the added Idempotency-Key"
     assert names(summary) == [
         "duplicate",
         "concurrent duplicates",
@@ -155,6 +156,7 @@ def test_a_request_without_a_record_names_the_flag(crash_test: CrashTest) -> Non
         (["--send", ":", "--pending", ":", *ORDERS, "--own-lock", "0"], "not provided:\n  --via"),
         ([*UNIQUE, "--instances", "3"], "1..=2"),
         ([*FLAGS, "--own-lock", "24h"], "not how long a key is kept"),
+        ([*UNIQUE, "--done-status", "500"], "a 4xx status"),
         ([*FLAGS, "--own-lock", "30"], "such as 250ms"),
     ],
 )

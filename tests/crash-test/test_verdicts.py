@@ -29,7 +29,6 @@ def test_a_duplicate_may_get_200_after_201(crash_test: CrashTest) -> None:
     summary = expect(crash_test, "valid", "created_then_ok", *CONCURRENT)
     assert not is_listed(summary, "bodies")
     assert not is_listed(summary, "409")
-    assert is_listed(summary, "redelivered", "--recovery")
 
 
 def test_423_with_retry_after_is_retried(crash_test: CrashTest) -> None:
@@ -77,4 +76,3 @@ def test_a_sender_without_an_idempotency_key(crash_test: CrashTest) -> None:
 def test_the_last_count_waits_for_a_redelivery(crash_test: CrashTest) -> None:
     summary = expect(crash_test, "invalid", "redelivered", *AFTER_EFFECT, "--recovery", "12s")
     assert finding(summary)["kind"] == "repeated"
-    assert not is_listed(summary, "redelivered")

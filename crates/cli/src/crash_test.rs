@@ -12,7 +12,7 @@
 //!   `commits` and `usual`.
 //! - `trial` runs one trial of the `plan`, and `inject` makes its fault. `late` returns to all keys
 //!   at the end.
-//! - `verdict` judges the counts. `story`, `remedy`, `gaps` and `report` explain them.
+//! - `verdict` judges the counts. `story`, `remedy`, `doubt`, `gaps` and `report` explain them.
 //!
 //! A false *valid* is the worst result, so every error here means *not tested*.
 
@@ -26,7 +26,7 @@ mod verdict;
 
 use std::process::ExitCode;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow};
 
 use crate::common::output::{self, Format, say};
 use crate::common::stop::Stop;
@@ -80,13 +80,14 @@ async fn play_trials(
     trials: Vec<&plan::Trial>,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    let mut open = Vec::new();
+    let (mut open, mut has_overlapped) = (Vec::new(), false);
     for trial in trials {
-        let ending = Box::pin(trial::play(rig, baseline, trial)).await;
+        let ending = Box::pin(trial::play(rig, baseline, trial, has_overlapped)).await;
         match ending.with_context(|| format!("before the trial \"{trial}\""))? {
-            Ending::NotCovered(gap) => report.leave_out(trial, gap)?,
+            Ending::Skipped(step, why) => report.skip(trial, &step, why)?,
             Ending::Played(played) => {
                 report.add(trial, &played)?;
+                has_overlapped |= played.request.was_overlapped.get() == Some(true);
                 if played.outcome.is_open() {
                     open.push((trial, *played));
                 } else if !rig.args.all {
@@ -96,6 +97,5 @@ async fn play_trials(
         }
     }
     Box::pin(late::revisit(rig, baseline, open, report)).await?;
-    ensure!(report.has_trials(), "no selected trial could run: {}", report.gaps().join("; "));
-    Ok(())
+    report.check_coverage()
 }

@@ -50,6 +50,11 @@ def function_after_from(order: str, _: Message) -> Reply:
 
 
 @handler
+def notification(order: str, _: Message) -> Reply:
+    return credit(order, "SELECT pg_notify('orders', %s::text)")
+
+
+@handler
 def unawaited(order: str, _: Message) -> Reply:
     """Responds while its write is still running in the database."""
     write = """WITH claimed AS (INSERT INTO claims VALUES (%s) ON CONFLICT DO NOTHING RETURNING id)

@@ -6,6 +6,7 @@ import json
 import os
 import sys
 import traceback
+import urllib.request
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from email.message import Message
@@ -39,6 +40,12 @@ def connect(*, autocommit: bool = True) -> psycopg.Connection[Any]:
     import psycopg
 
     return psycopg.connect(os.environ["DATABASE_URL"], autocommit=autocommit)
+
+
+def post(path: str, body: object, headers: dict[str, str] | None = None) -> None:
+    """Writes to the provider."""
+    url, data = os.environ["STRIPE_URL"] + path, json.dumps(body).encode()
+    urllib.request.urlopen(urllib.request.Request(url, data, headers or {})).close()
 
 
 class Server(BaseHTTPRequestHandler):

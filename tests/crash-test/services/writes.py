@@ -18,7 +18,7 @@ import psycopg
 
 from common import client
 from tenure import AlreadyInProgress, Replayed, current_lease
-from web import Reply, connect, handler, pages, serve
+from web import Reply, connect, handler, pages, post, serve
 
 WRITE = (
     "INSERT INTO orders (id) SELECT %(id)s WHERE NOT EXISTS (SELECT FROM orders WHERE id = %(id)s)"
@@ -148,6 +148,15 @@ def redelivered(order: str, _: Message) -> Reply:
             threading.Timer(6, execute, ["INSERT INTO orders (id) VALUES (%(id)s)", order]).start()
 
     return once(order, action)
+
+
+# A handler whose retry the provider refuses.
+
+
+@handler
+def changing_parameters(order: str, _: Message) -> Reply:
+    body, key = {"created": time.time()}, {"Idempotency-Key": order}
+    return once(order, lambda: (post("/v1/charges", body, key), write(order)))
 
 
 # Correct handlers.

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::ensure;
 use clap::ArgGroup;
@@ -11,6 +12,7 @@ use hyper::header::HeaderName;
 
 use crate::common::durations::Millis;
 use crate::crash_test::request::body::BodyFlags;
+use crate::crash_test::rig::api::keys::ProviderKey;
 
 /// A longer time is probably the retention of a finished request's key.
 const OWN_LOCK_MAX: Millis = Millis(60 * 60 * 1000);
@@ -57,14 +59,23 @@ pub(crate) struct Args {
     /// environment variable; may be repeated
     #[arg(long, value_name = "VAR")]
     pub(super) api: Vec<String>,
+    /// Where an --api takes its idempotency key: a header's name, a JSON pointer into the body such
+    /// as /request_id, or 'none'. VAR= limits this to one API; may be repeated
+    ///
+    /// By default, the test acts once per key in the first of these places that a call has: the
+    /// headers Idempotency-Key (Stripe and most others), PayPal-Request-Id, Cko-Idempotency-Key
+    /// (Checkout.com), X-Idempotency-Key (Mercado Pago) and X-Payout-Idempotency (RazorpayX), and
+    /// /idempotency_key (Square). This flag replaces that list. A pointer also selects a form's field.
+    #[arg(long, value_name = "[VAR=]PLACE", requires = "api")]
+    pub(super) provider_key: Vec<ProviderKey>,
     /// For a service without Tenure: the time after which the lock of an unfinished request expires,
     /// or 0 for a unique key. Starts no cluster
     ///
     /// Before the trials, the test sends one duplicate without a fault, and records its response. A
     /// later response with the same status and body, ignoring IDs, counts as a success, even if it
     /// is a 409. All effects must then exist. A 401, 403, 429 or 5xx, or a response with
-    /// Retry-After, never counts as such a success. If the first duplicate gets one of those, the
-    /// verdict is "not tested", unless that duplicate repeated an effect.
+    /// Retry-After, does not count as such a success, unless --done-status names it. If the first
+    /// duplicate gets one of those, the verdict is "not tested", unless it repeated an effect.
     ///
     /// After the last trial, the test waits until all locks have expired. For each key, it then
     /// counts, sends a last duplicate, and counts again. A key that still gets no final response is
@@ -74,6 +85,20 @@ pub(crate) struct Args {
     /// this time plus --patience, or plus --recovery if that is longer.
     #[arg(long, value_name = "DURATION", value_parser = own_lock, requires = "via")]
     pub(super) own_lock: Option<Millis>,
+    /// With --own-lock: the 4xx statuses with which the service says "already done", such as 401,409
+    ///
+    /// Such a response counts as a success, so all effects must exist. A 401 or 403 must also have the
+    /// body that the clean duplicate got, which tells it from a failed login. A response with
+    /// Retry-After never counts.
+    #[arg(long, value_name = "STATUS", value_delimiter = ',', value_parser = done_status, requires = "own_lock", conflicts_with = "send")]
+    pub(super) done_status: Vec<u16>,
+    /// The 4xx status with which the request ends without a fault, such as 409 for a checkout that
+    /// is refunded
+    ///
+    /// Such a response counts as the request's success, so all effects must exist, and each duplicate
+    /// must get the same response. A response with Retry-After never counts.
+    #[arg(long, value_name = "STATUS", value_parser = done_status, conflicts_with = "send")]
+    pub(super) expect_status: Option<u16>,
     /// 2 starts a second instance of the service on another {port}, and sends it the concurrent
     /// duplicates. 1 states that production runs a single process
     ///
@@ -99,10 +124,14 @@ pub(crate) struct Args {
     /// address can reach the test database, the mocks and the test cluster.
     #[arg(long, value_name = "IP")]
     pub(super) relay_host: Option<IpAddr>,
-    /// Maximum time that background work needs to recover from a crash. Adds the trials that break
-    /// background work, and waits this long for a missing effect and before the last count
-    #[arg(long, value_name = "DURATION", value_parser = recovery)]
-    pub(super) recovery: Option<Millis>,
+    /// Maximum time that background work needs to recover from a crash, or 'skip' to accept that
+    /// background work is not tested
+    ///
+    /// With a time, the trials also break background work, and wait this long for a missing effect
+    /// and before the last count. Without this flag, those trials are skipped, and the verdict is
+    /// "not tested" if there are any.
+    #[arg(long, value_name = "DURATION|skip", value_parser = recovery)]
+    pub(super) recovery: Option<Recovery>,
     /// Shell command to run before each new key, for example to log in; its output is {before}
     #[arg(long, value_name = "CMD")]
     pub(super) before: Option<String>,
@@ -126,9 +155,29 @@ pub(crate) struct Args {
     pub(super) command: Vec<OsString>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Recovery {
+    Skip,
+    Within(Millis),
+}
+
 impl Args {
+    /// None if background work is not to be broken.
+    pub(super) fn recovery_time(&self) -> Option<Duration> {
+        match self.recovery? {
+            Recovery::Skip => None,
+            Recovery::Within(time) => Some(time.duration()),
+        }
+    }
+
     /// Refuses the combinations that depend on a flag's value.
     pub(super) fn check(&self) -> anyhow::Result<()> {
+        for variable in self.provider_key.iter().filter_map(|key| key.variable.as_ref()) {
+            ensure!(
+                self.api.contains(variable),
+                "--provider-key names {variable}, which is no --api"
+            );
+        }
         if self.instances == Some(2) {
             ensure!(
                 self.kill.is_none(),
@@ -192,10 +241,17 @@ fn own_lock(text: &str) -> Result<Millis, String> {
     Some(duration_or_zero(text)?).filter(|it| *it <= OWN_LOCK_MAX).ok_or_else(|| WHY.to_owned())
 }
 
-fn recovery(text: &str) -> Result<Millis, String> {
-    Some(duration_or_zero(text)?)
-        .filter(|it| *it <= DAY)
-        .ok_or_else(|| "must be at most 24h".to_owned())
+fn recovery(text: &str) -> Result<Recovery, String> {
+    if text == "skip" {
+        return Ok(Recovery::Skip);
+    }
+    let time = Some(duration_or_zero(text)?).filter(|it| *it <= DAY);
+    time.map(Recovery::Within).ok_or_else(|| "must be at most 24h".to_owned())
+}
+
+fn done_status(text: &str) -> Result<u16, &'static str> {
+    let status = text.parse().ok().filter(|status| (400..500).contains(status) && *status != 429);
+    status.ok_or("use a 4xx status other than 429")
 }
 
 fn patience(text: &str) -> Result<Millis, String> {

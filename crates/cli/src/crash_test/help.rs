@@ -31,13 +31,13 @@ Examples:
 const TRIALS: &str = "\
 Steps:
   A step is a statement with the key, any other write, the COMMIT after
-  a step, or a write to an --api. A SELECT counts as a write if it calls
-  a function that is not built in. The test keeps the steps that three
-  clean requests share. If a statement repeats with other values, it
-  keeps the first and the last. It ignores reads without the key, and
-  writes without the key that the idle service also makes. A step can
-  commit if it is a COMMIT, a statement outside a transaction (even a
-  read), or a write to an API.
+  a step, or a write to an --api. A query counts as a write if it calls
+  a function that may have an effect, such as pg_notify or one of your
+  own. The test keeps the steps that three clean requests share. If a
+  statement repeats with other values, it keeps the first and the last.
+  It ignores writes without the key that the idle service also makes.
+  A step can commit if it is a COMMIT, a statement outside a transaction
+  (even a read), or a write to an API.
 
   If a trial's request does not reach its step, the test tries once
   more with a new key. After a second miss, the trial is listed as not
@@ -59,6 +59,13 @@ Trials for every service:
       The connection breaks before a database step arrives.
   kill before STEP
       The service gets SIGKILL before a step that can commit.
+  duplicate during a slow STEP
+      A write to an API is held for longer than --own-lock and
+      --recovery, if one of them is above 0. Then a duplicate is sent,
+      and the write goes on, unless the service has hung up.
+  duplicate in a batch
+      With --send: a new key, a finished key and another new key are
+      queued while the service is stopped.
 
 Trials with --own-lock:
   duplicate before STEP
@@ -78,7 +85,18 @@ Trials with Tenure:
   lose the lease before complete
       Another holder takes the lease.
   duplicate during an outage
-      The request is sent again while Tenure is unreachable.";
+      The request is sent again while Tenure is unreachable.
+
+No run covers:
+  - effects that no --count or --api sees, such as calls to other APIs
+  - errors of database reads that do not contain the key
+  - two faults in one request
+  - a process that is paused until its lock or lease expires. With
+    Tenure, `tenure chaos` tests that
+  - a job that is redelivered after the run: --recovery waits for it
+  - with --own-lock, the IDs in the response to a duplicate
+
+  A valid run prints what else it has not covered.";
 
 /// The end of `--help`.
 pub(crate) fn after_long_help() -> String {

@@ -47,6 +47,8 @@ pub(super) struct Baseline {
     /// Has not followed a request yet.
     pub(super) namer: Namer,
     pub(super) has_idle_writes: bool,
+    /// Whether the idle service sends statements, as a worker does that polls for jobs.
+    pub(super) is_polling: bool,
     /// The keyless writes and locks that each clean request sends, and the idle service does not.
     pub(super) own_shapes: Shapes,
     pub(super) bypass: Bypass,
@@ -80,10 +82,10 @@ pub(super) async fn learn(rig: &Rig<'_>) -> anyhow::Result<Baseline> {
     let started = Instant::now();
     Clean::send(Request::new(rig).await.map_err(mention_migration)?).await?;
     let first_took = started.elapsed();
-    rig.is_cold.set(false);
+    rig.condition.note_clean_request();
     let (earlier, later) = (clean().await?, clean().await?);
 
-    let (background, idle) = watch_idle(rig).await;
+    let (background, idle, is_polling) = watch_idle(rig).await;
     let (tenure_steps, unaimed) = tenure_steps::learn(&earlier.seen, &later.seen, &background);
     ensure!(
         rig.has_own_lock() || !tenure_steps.is_empty(),
@@ -118,12 +120,22 @@ pub(super) async fn learn(rig: &Rig<'_>) -> anyhow::Result<Baseline> {
         routes.iter().flat_map(|(name, all)| all.iter().map(|it| (name.clone(), it.clone())));
     let (calls, has_own_lock) = (calls.collect(), rig.has_own_lock());
     Ok(Baseline {
-        shape: Shape { tenure_steps, unaimed, calls, dependencies, steps, has_own_lock },
+        shape: Shape {
+            tenure_steps,
+            unaimed,
+            calls,
+            dependencies,
+            steps,
+            has_own_lock,
+            is_consumer: rig.http.is_none(),
+            has_expiry: !rig.expiry().is_zero(),
+        },
         expected,
         usual: Usual::new(&firsts, &pair),
         routes,
         namer,
         has_idle_writes,
+        is_polling,
         own_shapes,
         bypass,
         clean_key: (values, pair),
@@ -146,15 +158,16 @@ fn mention_migration(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-/// The scopes that the idle service uses in Tenure, and the writes and locks that it keeps making.
-async fn watch_idle(rig: &Rig<'_>) -> (BTreeSet<String>, Shapes) {
-    let second = async || steps::shapes(&rig.gate.record(sleep(IDLE)).await.1);
+/// The scopes that the idle service uses in Tenure, the writes and locks that it keeps making, and
+/// whether it keeps sending any statement.
+async fn watch_idle(rig: &Rig<'_>) -> (BTreeSet<String>, Shapes, bool) {
+    let second = async || rig.gate.record(sleep(IDLE)).await.1;
     rig.cluster.forget_exchanges();
     let first = second().await;
     let scopes = rig.cluster.exchanges().into_iter().map(|one| one.scope).collect();
     // A late write of the last request is in only one of two seconds.
-    let writes = if first.is_empty() { first } else { &first & &second().await };
-    (scopes, writes)
+    let next = if first.is_empty() { Vec::new() } else { second().await };
+    (scopes, &steps::shapes(&first) & &steps::shapes(&next), !next.is_empty())
 }
 
 /// The routes and the effects that two clean requests agree on.
@@ -194,18 +207,19 @@ async fn duplicate(
     request.deliver(rig.patience).await?;
     sleep(settle).await;
     let reply = request.last_reply().unwrap_or(Reply::None);
-    if let Some(done) = reply.answer().filter(|answer| answer.can_mean_done()) {
-        rig.done.replace(Some(done.clone()));
-        // No caller has to retry this response, even if it is a 409.
-        rig.has_seen_bare_conflict.set(false);
+    if reply.answer().is_some_and(|answer| rig.caller.learn_done(answer)) {
         return Ok(());
     }
+    let advice = match reply.answer().filter(|it| it.is_unauthorized() && !it.has_retry_after) {
+Some(answer) => format!("If this is how the service says \"already done\", add --done-status {}", answer.status),
+None => "A 429, a 5xx or Retry-After never does. If a unique key has refused the duplicate, catch \
+                 that error, and respond with the first result or with 409".to_owned(),
+};
     // If the duplicate has repeated an effect, the trials will report that.
     ensure!(
         !expected.cover(&rig.effects(&request.values, routes).await?),
         "a duplicate without a fault got {reply}, which does not tell a caller that the work is \
-         done. A 401, 403, 429, 5xx or Retry-After never does. If a unique key has refused the \
-         duplicate, catch that error, and respond with the first result or with 409"
+         done. {advice}"
     );
     Ok(())
 }

@@ -1,12 +1,13 @@
 //! One key: its deliveries, and their responses.
 
 pub(super) mod body;
+pub(super) mod caller;
 pub(super) mod http;
 pub(super) mod reply;
 pub(super) mod retry;
 pub(super) mod values;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -35,8 +36,10 @@ pub(super) struct Request<'a> {
     pub(super) awaits_operator: Cell<bool>,
     /// How long the database's responses have waited for counts.
     pub(super) held_by_counts: Cell<Duration>,
-    /// Whether no duplicate reached the database while a step was held.
-    pub(super) was_not_overlapped: Cell<bool>,
+    /// Whether a duplicate reached the database while a step was held. None if none was sent then.
+    pub(super) was_overlapped: Cell<Option<bool>>,
+    /// The new keys that were queued together with a duplicate of this key.
+    pub(super) batch: OnceCell<[Values; 2]>,
     /// Whether a process exited during the trial, so that the service was restarted.
     pub(super) has_revived_service: Cell<bool>,
 }
@@ -50,7 +53,7 @@ impl<'a> Request<'a> {
             let deadline = Instant::now() + BEFORE_RETRIED_FOR.min(rig.patience);
             values.before = loop {
                 match rig.shell.run("--before", command, &values).await {
-                    Err(_) if rig.is_cold.get() && Instant::now() < deadline => {
+                    Err(_) if rig.condition.is_cold() && Instant::now() < deadline => {
                         rig.check()?;
                         sleep(RETRY_PAUSE_MAX).await;
                     }
@@ -67,7 +70,7 @@ impl<'a> Request<'a> {
         }
         rig.turn_to(&values);
         rig.cluster.forget_exchanges();
-        rig.revivals.take();
+        rig.condition.take_revivals();
         rig.service.begin_request();
         let (replies, notes, deliveries_running, succeeded_at, awaits_operator, held_by_counts) =
             Default::default();
@@ -80,7 +83,8 @@ impl<'a> Request<'a> {
             succeeded_at,
             awaits_operator,
             held_by_counts,
-            was_not_overlapped: Cell::default(),
+            was_overlapped: Cell::default(),
+            batch: OnceCell::new(),
             has_revived_service: Cell::default(),
         })
     }
@@ -143,27 +147,21 @@ impl<'a> Request<'a> {
         };
         let reply = self.interpret(http.send(values, port, limit).await?);
         // A published port or a load balancer is up before the service is.
-        self.rig.has_responded.update(|has| has || reply.status().is_some_and(|it| it != 502));
+        if reply.status().is_some_and(|status| status != 502) {
+            self.rig.condition.note_response();
+        }
         self.note(match &reply {
             Reply::Retry(answer) => format!("caller: gets {}", answer.status),
             Reply::Final(answer) if answer.means_done && answer.status >= 400 => {
-                format!(
-                    "caller: gets {}, which means done, as for a clean duplicate",
-                    answer.in_words()
-                )
+                format!("caller: gets {}, which means done", answer.in_words())
             }
             Reply::Final(answer) => format!("caller: gets {}", answer.in_words()),
             Reply::None => format!("caller: gets {reply}"),
         });
-        match &reply {
-            Reply::Final(answer) if answer.is_success() => {
-                self.succeeded_at.update(|at| at.or_else(|| Some(Instant::now())));
-            }
-            Reply::Retry(Answer { status: 409, has_retry_after: false, .. }) => {
-                self.rig.has_seen_bare_conflict.set(true);
-            }
-            _ => {}
+        if matches!(&reply, Reply::Final(answer) if answer.is_success()) {
+            self.succeeded_at.update(|at| at.or_else(|| Some(Instant::now())));
         }
+        self.rig.caller.note(&reply);
         let is_done = matches!(reply, Reply::Final(_));
         self.replies.borrow_mut().push(reply);
         Ok(is_done)
@@ -172,11 +170,13 @@ impl<'a> Request<'a> {
     /// Applies what the run knows of this service to a reply.
     fn interpret(&self, reply: Reply) -> Reply {
         let Some(answer) = reply.answer().cloned() else { return reply };
-        let is_done = self.rig.done.borrow().as_ref().is_some_and(|done| done.resembles(&answer));
-        if is_done && answer.can_mean_done() {
+        if self.rig.args.expect_status == Some(answer.status) && !answer.has_retry_after {
+            return Reply::Final(Answer { is_expected: true, ..answer });
+        }
+        if self.rig.caller.means_done(&answer) {
             return Reply::Final(Answer { means_done: true, ..answer });
         }
-        let may_be_fault = self.rig.has_broken_connections.get()
+        let may_be_fault = self.rig.condition.has_broken_connections()
             && answer.is_unauthorized()
             && self.count_replies(Answer::is_unauthorized) < UNAUTHORIZED_MAX;
         if may_be_fault { Reply::Retry(answer) } else { reply }
@@ -184,6 +184,12 @@ impl<'a> Request<'a> {
 
     fn count_replies(&self, wanted: impl Fn(&Answer) -> bool) -> usize {
         self.replies.borrow().iter().filter_map(Reply::answer).filter(|it| wanted(it)).count()
+    }
+
+    /// Whether an API has refused a call, because its key was used with other parameters.
+    pub(super) fn has_changed_parameters(&self) -> bool {
+        let mut calls = self.rig.apis.values().flat_map(|api| api.calls(&self.values));
+        calls.any(|call| call.has_changed_parameters())
     }
 
     /// Whether `--pending` counts a message.

@@ -3,6 +3,7 @@
 pub(super) mod address;
 pub(super) mod api;
 pub(super) mod cluster;
+mod condition;
 pub(super) mod gate;
 mod lifecycle;
 mod peers;
@@ -12,7 +13,6 @@ pub(super) mod relay;
 pub(super) mod service;
 pub(super) mod wire;
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
@@ -20,19 +20,20 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use futures_util::future::try_join_all;
-use tokio::time::Instant;
 
 use super::args::Args;
 use crate::common::durations::Millis;
 use crate::crash_test::learn::routes::{Route, Routes};
+use crate::crash_test::request::caller::Caller;
 use crate::crash_test::request::http::Template;
-use crate::crash_test::request::reply::Answer;
 use crate::crash_test::request::values::Values;
 use crate::crash_test::verdict::amount::Amount;
 use crate::crash_test::verdict::effects::{Effects, Source};
 use address::Located;
 use api::Api;
+use api::keys::Places;
 use cluster::Cluster;
+use condition::Condition;
 use gate::Gate;
 use process::{Shell, Variables};
 use relay::Relay;
@@ -63,23 +64,8 @@ pub(super) struct Rig<'a> {
     pub(super) port: u16,
     /// The port of the second instance of `--instances 2`.
     pub(super) second_port: Option<u16>,
-    /// Whether the service has responded since its last start.
-    pub(super) has_responded: Cell<bool>,
-    /// When and why the service was restarted, since the current request began, after a process of
-    /// it had exited.
-    pub(super) revivals: RefCell<Vec<(Instant, String)>>,
-    /// Whether that has happened in this run.
-    pub(super) was_revived: Cell<bool>,
-    /// Whether a duplicate has reached the database while a step was held, in any trial so far.
-    pub(super) has_overlapped: Cell<bool>,
-    /// Whether the service has been restarted, or has lost connections, since a clean request.
-    pub(super) is_cold: Cell<bool>,
-    /// Whether the running service may still have a connection that a trial has broken.
-    pub(super) has_broken_connections: Cell<bool>,
-    /// Whether a caller had to retry a 409 without `Retry-After`.
-    pub(super) has_seen_bare_conflict: Cell<bool>,
-    /// With `--own-lock`, the response to the clean duplicate.
-    pub(super) done: RefCell<Option<Answer>>,
+    pub(super) condition: Condition,
+    pub(super) caller: Caller,
 }
 
 impl<'a> Rig<'a> {
@@ -101,7 +87,8 @@ impl<'a> Rig<'a> {
         }
         for name in &args.api {
             let mock = Located::http(name, &variable(name, &redirected)?, args.allow_remote)?;
-            let api = Api::open(host, name.clone(), mock.address(), gate.clone()).await;
+            let places = Places::of(name, &args.provider_key);
+            let api = Api::open(host, name.clone(), mock.address(), places, gate.clone()).await;
             let api = api.context("cannot listen for --api")?;
             redirected.insert(name.clone(), Some(mock.with_address(api.address)));
             apis.insert(name.clone(), api);
@@ -124,7 +111,7 @@ impl<'a> Rig<'a> {
         let rig = Self {
             args,
             patience,
-            recovery: args.recovery.map_or(Duration::ZERO, Millis::duration),
+            recovery: args.recovery_time().unwrap_or_default(),
             service: Service::new(args, redirected, &shell, port)?,
             cluster,
             http,
@@ -134,14 +121,8 @@ impl<'a> Rig<'a> {
             shell,
             port,
             second_port,
-            has_responded: Cell::default(),
-            revivals: RefCell::default(),
-            was_revived: Cell::default(),
-            has_overlapped: Cell::default(),
-            is_cold: Cell::new(true),
-            has_broken_connections: Cell::default(),
-            has_seen_bare_conflict: Cell::default(),
-            done: RefCell::default(),
+            condition: Condition::default(),
+            caller: Caller::new(args.done_status.clone()),
         };
         rig.restart()?;
         Ok(rig)
@@ -154,6 +135,11 @@ impl<'a> Rig<'a> {
     /// Zero without `--own-lock`.
     pub(super) fn lock_time(&self) -> Duration {
         self.args.own_lock.map_or(Duration::ZERO, Millis::duration)
+    }
+
+    /// After this time, the service's own lock has expired, and its queue has redelivered a job.
+    pub(super) fn expiry(&self) -> Duration {
+        self.lock_time().max(self.recovery)
     }
 
     /// What the service sends belongs to this key from now on, unless it names an earlier key.
@@ -191,6 +177,17 @@ impl<'a> Rig<'a> {
             }
         }
         Ok(Effects(effects))
+    }
+
+    /// The routes on which a call of these keys names none of them, or several.
+    pub(super) fn shared_sources(&self, keys: [&Values; 3], routes: &Routes) -> Vec<Source> {
+        let mut sources = Vec::new();
+        for (name, api) in &self.apis {
+            let known = routes.get(name).map(Vec::as_slice).unwrap_or_default();
+            let shared = keys.iter().flat_map(|it| api.calls(it)).filter(|it| !it.has_one_key);
+            sources.extend(shared.map(|it| Source::Api(name.clone(), Route::of(&it.write, known))));
+        }
+        sources
     }
 }
 

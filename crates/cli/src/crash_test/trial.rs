@@ -1,9 +1,9 @@
 //! Runs one trial: a fresh key, its fault, the retries, one more duplicate, and the counts.
 
-mod expiry;
 pub(super) mod inject;
 pub(super) mod late;
 pub(super) mod plan;
+mod refusal;
 
 use std::convert::Infallible;
 
@@ -18,21 +18,24 @@ use super::rig::{POLL, Rig};
 use super::verdict::{Observed, Outcome, is_owed, judge};
 use crate::crash_test::learn::commits;
 use crate::crash_test::learn::steps::Step;
+use crate::crash_test::verdict::doubt::Doubt;
 use crate::crash_test::verdict::effects::Effects;
 use crate::crash_test::verdict::story;
 use inject::{Injected, Injector, Reach};
 use plan::Trial;
 
-const NOT_REACHED: &str = "the request did not reach this step. Each request must take the same \
-                           steps: reset what changes them in --before";
-const NEEDS_RECOVERY: &str =
-    "which is background work: add --recovery with the time that it needs to recover";
-
 #[derive(Debug)]
 pub(super) enum Ending<'a> {
     Played(Box<Played<'a>>),
-    /// The trial could not break its step. Has the text for the list of what is not covered.
-    NotCovered(String),
+    Skipped(Step, Skip),
+}
+
+/// Why a trial has not broken its step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Skip {
+    /// `--recovery` gives no time.
+    Background,
+    NotReached,
 }
 
 #[derive(Debug)]
@@ -46,34 +49,35 @@ pub(super) struct Played<'a> {
 impl Played<'_> {
     /// Whether nothing is wrong, except that the request did not reach its step.
     fn has_missed(&self) -> bool {
-        matches!(&self.outcome, Outcome::NotTested(why) if why.starts_with(NOT_REACHED))
+        self.outcome == Outcome::NotTested(Doubt::StepNotReached)
     }
 }
 
 /// Fails if the service does not work even without a fault, so that no further trial can run.
+/// `has_overlapped` is whether an earlier trial has shown that duplicates run concurrently.
 pub(super) async fn play<'a>(
     rig: &'a Rig<'a>,
     baseline: &Baseline,
     trial: &Trial,
+    has_overlapped: bool,
 ) -> anyhow::Result<Ending<'a>> {
     let step = if let Trial::AtStep { step, .. } = trial { Some(step) } else { None };
-    let not_covered =
-        |step: &Step, why| Ending::NotCovered(format!("{} {step}, {why}", step.variable));
+    let skipped = |step: &Step, why| Ending::Skipped(step.clone(), why);
     let may_recover_later = |step: &&Step| step.is_background && !step.cannot_recover();
-    if let Some(step) = step.filter(may_recover_later).filter(|_| rig.args.recovery.is_none()) {
-        return Ok(not_covered(step, NEEDS_RECOVERY));
+    if let Some(step) =
+        step.filter(may_recover_later).filter(|_| rig.args.recovery_time().is_none())
+    {
+        return Ok(skipped(step, Skip::Background));
     }
-    let mut played = play_once(rig, baseline, trial).await?;
+    let mut played = play_once(rig, baseline, trial, has_overlapped).await?;
     if played.has_missed() {
         // A stale connection in a pool may have ended the attempt before its step.
-        played = play_once(rig, baseline, trial).await?;
+        played = play_once(rig, baseline, trial, has_overlapped).await?;
     }
     let is_spared = played.reach == Reach::Spared && !matches!(played.outcome, Outcome::Invalid(_));
     Ok(match step {
-        Some(step) if is_spared => not_covered(step, NEEDS_RECOVERY),
-        Some(step) if played.has_missed() && !rig.has_own_lock() => {
-            not_covered(step, "which two requests did not reach")
-        }
+        Some(step) if is_spared => skipped(step, Skip::Background),
+        Some(step) if played.has_missed() && !rig.has_own_lock() => skipped(step, Skip::NotReached),
         _ => Ending::Played(Box::new(played)),
     })
 }
@@ -82,6 +86,7 @@ async fn play_once<'a>(
     rig: &'a Rig<'a>,
     baseline: &Baseline,
     trial: &Trial,
+    has_overlapped: bool,
 ) -> anyhow::Result<Played<'a>> {
     warm_up(rig, baseline).await?;
     if trial.is_concurrent() {
@@ -90,14 +95,15 @@ async fn play_once<'a>(
     let request = Request::new(rig).await?;
     let (mut seen, mut reach) = (Observed::default(), Reach::Reached);
     let played = async {
-        let injected = Injector { rig, baseline, request: &request }.inject(trial).await?;
+        let injected =
+            Injector { rig, baseline, request: &request, has_overlapped }.inject(trial).await?;
         reach = injected.reach;
         if rig.has_own_lock() {
             retry_unless_locked(&request, baseline, injected, &mut seen).await?;
         } else {
             retry(&request, baseline, injected, &mut seen).await?;
         }
-        ensure!(reach != Reach::Missed, NOT_REACHED);
+        ensure!(reach != Reach::Missed, Doubt::StepNotReached);
         Ok(())
     };
     let played = Box::pin(played).await;
@@ -116,25 +122,31 @@ pub(super) async fn conclude(
     if let Err(error) = played {
         seen.is_stuck_in_queue =
             rig.has_own_lock() && rig.http.is_none() && error.is::<StillPending>();
-        seen.obstacle = Some(format!("{:#}", commits::explain(request, error)));
+        let doubt =
+            error.downcast().unwrap_or_else(|error| commits::explain(request, error).into());
+        seen.obstacle = Some(match doubt {
+            Doubt::Failed(why) if request.has_changed_parameters() => Doubt::ChangedParameters(why),
+            doubt => doubt,
+        });
         rig.heal();
-        rig.is_cold.set(true);
+        rig.condition.note_fault();
     }
     sleep(baseline.settle).await;
-    match rig.effects(&request.values, &baseline.routes).await {
+    match effects(request, baseline).await {
         Ok(effects) => seen.in_the_end = effects,
         Err(error) => {
             seen.when_done = None;
-            seen.obstacle.get_or_insert(format!("{error:#}"));
+            seen.obstacle.get_or_insert(error.into());
         }
     }
     (seen.answers, seen.awaits_operator) = (request.answers(), request.awaits_operator.get());
-    seen.was_not_overlapped = request.was_not_overlapped.get();
-    let revivals = rig.revivals.take();
+    seen.was_not_overlapped = request.was_overlapped.get() == Some(false);
+    let revivals = rig.condition.take_revivals();
     request.has_revived_service.update(|has| has || !revivals.is_empty());
     request.notes.borrow_mut().extend(revivals);
     let story = story::tell(request, baseline);
-    expiry::excuse_refusal(rig, baseline, &mut seen).await;
+    refusal::excuse_expiry(rig, baseline, &mut seen).await;
+    seen.is_login_intact = refusal::is_login_intact(rig, baseline, &seen).await;
     (judge(&baseline.expected, &baseline.usual, &seen), story)
 }
 
@@ -188,6 +200,16 @@ async fn skip_leases(request: &Request<'_>, baseline: &Baseline) -> anyhow::Resu
     }
 }
 
+/// The effects of a request so far, including those of its batch.
+async fn effects(request: &Request<'_>, baseline: &Baseline) -> anyhow::Result<Effects> {
+    let of = async |values| request.rig.effects(values, &baseline.routes).await;
+    let own = of(&request.values).await?;
+    let Some([first, last]) = request.batch.get() else { return Ok(own) };
+    let keys = [own, of(first).await?, of(last).await?];
+    let shared = request.rig.shared_sources([&request.values, first, last], &baseline.routes);
+    Ok(Effects::of_batch(&keys, &baseline.expected, &shared))
+}
+
 /// The effects of a finished request. Waits for those that it owes, which may come from a task.
 pub(super) async fn owed_effects(
     request: &Request<'_>,
@@ -196,12 +218,12 @@ pub(super) async fn owed_effects(
     let began = Instant::now();
     let counted = async {
         loop {
-            let revived = request.rig.revivals.borrow().last().map(|it| it.0 + baseline.start_up);
+            let revived = request.rig.condition.last_revival().map(|at| at + baseline.start_up);
             let deadline = began.max(revived.unwrap_or(began)) + baseline.grace;
             let answers = request.answers();
             let is_stray = answers.iter().any(|answer| baseline.usual.is_stray(answer));
             let is_last = Instant::now() >= deadline || !is_owed(&answers) || is_stray;
-            let effects = request.rig.effects(&request.values, &baseline.routes).await?;
+            let effects = effects(request, baseline).await?;
             if is_last || effects.cover(&baseline.expected) {
                 return Ok(effects);
             }
@@ -222,7 +244,7 @@ pub(super) async fn warm_up(rig: &Rig<'_>, baseline: &Baseline) -> anyhow::Resul
         rig.cluster.end_leases().await?;
         rig.restart()?;
     }
-    if !rig.is_cold.get() {
+    if !rig.condition.is_cold() {
         return Ok(());
     }
     let request = Request::new(rig).await?;
@@ -235,7 +257,7 @@ pub(super) async fn warm_up(rig: &Rig<'_>, baseline: &Baseline) -> anyhow::Resul
         baseline.expected
     );
     sleep(baseline.settle).await;
-    rig.is_cold.set(false);
+    rig.condition.note_clean_request();
     Ok(())
 }
 

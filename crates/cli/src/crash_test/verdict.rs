@@ -1,6 +1,7 @@
 //! Judges what a trial has observed, and the run as a whole.
 
 pub(super) mod amount;
+pub(super) mod doubt;
 pub(super) mod effects;
 pub(super) mod gaps;
 pub(super) mod remedy;
@@ -12,6 +13,7 @@ use std::fmt;
 use crate::crash_test::learn::usual::Usual;
 use crate::crash_test::request::reply::{Answer, Reply};
 use amount::Amount;
+use doubt::Doubt;
 use effects::{Effects, Source};
 
 /// What a trial or a run amounts to. The worst of its trials decides a run.
@@ -64,8 +66,10 @@ pub(super) struct Observed {
     pub(super) is_stuck_in_queue: bool,
     /// Whether no duplicate reached the database while the step was held.
     pub(super) was_not_overlapped: bool,
+    /// Whether a clean request's credential still works, although a retry looks logged out.
+    pub(super) is_login_intact: bool,
     /// Why the trial did not go as planned.
-    pub(super) obstacle: Option<String>,
+    pub(super) obstacle: Option<Doubt>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,7 +84,7 @@ pub(super) enum Outcome {
     NotOverlapped,
     /// Has at least one finding.
     Invalid(Vec<Finding>),
-    NotTested(String),
+    NotTested(Doubt),
 }
 
 impl Outcome {
@@ -157,7 +161,7 @@ impl fmt::Display for Finding {
 /// Judges a trial by the effects of a request without a fault.
 pub(super) fn judge(expected: &Effects, usual: &Usual, seen: &Observed) -> Outcome {
     let Observed { answers, in_the_end, .. } = seen;
-    let logged_out = answers.iter().find(|it| it.is_unauthorized() || usual.is_stray(it));
+    let logged_out = answers.iter().find(|it| usual.may_be_logged_out(it));
     let refusal = answers.iter().find(|answer| !answer.is_success()).map(|answer| answer.status);
     let mut findings = repeats(expected, in_the_end);
     if logged_out.is_none() && !seen.awaits_operator {
@@ -180,12 +184,10 @@ pub(super) fn judge(expected: &Effects, usual: &Usual, seen: &Observed) -> Outco
     if !findings.is_empty() {
         return Outcome::Invalid(findings);
     }
-    let logged_out = logged_out.map(|answer| {
-        let unlike =
-            if answer.is_unauthorized() { "" } else { ", where no clean request was sent" };
-        format!(
-            "a retry got {answer}{unlike}. Use a credential that survives a restart of the service"
-        )
+    let logged_out = logged_out.cloned().map(if seen.is_login_intact {
+        Doubt::RefusedByHandler
+    } else {
+        Doubt::LoggedOut
     });
     let doubt = logged_out.or(seen.obstacle.clone()).or(unknown_write(expected, in_the_end));
     match (doubt, refusal) {
@@ -229,13 +231,9 @@ fn difference(answers: &[Answer], usual: &Usual) -> Option<Finding> {
     })
 }
 
-/// Such a write may be a refund or a search, but also a second charge under another path.
-fn unknown_write(expected: &Effects, effects: &Effects) -> Option<String> {
+fn unknown_write(expected: &Effects, effects: &Effects) -> Option<Doubt> {
     let source = effects.0.keys().find(|source| !expected.0.contains_key(source))?;
-    Some(format!(
-        "the service wrote to {source}, which a request without a fault does not. If that write is \
-         harmless, keep it out of --api"
-    ))
+    Some(Doubt::UnknownWrite(source.clone()))
 }
 
 #[cfg(test)]
@@ -314,7 +312,7 @@ mod tests {
             assert_eq!(judged(&seen(&[(401, "")], counts, counts)), or("not tested"));
             assert_eq!(judged(&seen(&[CREATED, (403, "")], counts, counts)), or("not tested"));
             let unanswered = seen(&[], counts, counts);
-            let obstacle = Some("stuck".to_owned());
+            let obstacle = Some(Doubt::Failed("stuck".to_owned()));
             let stuck = Observed { obstacle, when_done: None, ..unanswered.clone() };
             assert_eq!(judged(&stuck), or("not tested"));
             let waiting = Observed { awaits_operator: true, ..unanswered };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use tenure_testing::Operation;
 use tokio::time::{Instant, sleep};
 
@@ -131,8 +131,13 @@ pub(super) async fn succeed(request: &Request<'_>, is_done: bool) -> anyhow::Res
 /// Waits until each `--count` and `--api` has seen an effect. Returns how long it has waited.
 async fn await_effects(request: &Request<'_>) -> anyhow::Result<Duration> {
     let rig = request.rig;
-    if let Some(refusal) = request.answers().iter().find(|answer| answer.status >= 400) {
-        bail!("the request fails without a fault: it got {refusal}. Check --url, -H and --data");
+    for answer in request.answers().iter().filter(|it| !it.is_expected) {
+        ensure!(
+            answer.status < 400,
+            "the request fails without a fault: it got {answer}. Check --url, -H and --data. If a \
+             4xx is intended, name it with --expect-status"
+        );
+        ensure!(rig.args.expect_status.is_none(), "the request got {answer}, not --expect-status");
     }
     let (waited, mut lag) = (request.stopwatch(), Duration::ZERO);
     while let Some(why) = unseen_effect(request).await? {
@@ -160,7 +165,7 @@ async fn unseen_effect(request: &Request<'_>) -> anyhow::Result<Option<String>> 
         Some(Call { handled: Some(Handled::Failed(status)), .. }) => {
             format!("--api {name} saw no write succeed: it got {status}. Check your mock")
         }
-        Some(_) => format!("--api {name} saw no new write. Do requests share an Idempotency-Key?"),
+        Some(_) => format!("--api {name} saw no new write. Do requests share an idempotency key?"),
         None => format!("--api {name} saw no write. Does the service read that variable?"),
     }))
 }

@@ -298,6 +298,7 @@ pub(crate) mod tests {
                 is_locking,
                 function,
                 session: None,
+                implied: None,
             };
             let what = What::Statement { statement, connection, is_near_key: key.is_some() };
             Sent { at: Instant::now(), variable: "DB".to_owned(), what }

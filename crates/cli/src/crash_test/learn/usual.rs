@@ -35,6 +35,11 @@ impl Usual {
         differ && !one.means_done && !other.means_done
     }
 
+    /// Whether this response may be due to a lost login, and so says nothing about the request.
+    pub(crate) fn may_be_logged_out(&self, answer: &Answer) -> bool {
+        answer.is_unauthorized() && !answer.means_done || self.is_stray(answer)
+    }
+
     /// Whether this redirect leads somewhere new, such as a login page. Then its status says
     /// nothing about the request.
     pub(crate) fn is_stray(&self, answer: &Answer) -> bool {

@@ -32,6 +32,6 @@ pub(super) async fn check(rig: &Rig<'_>, usual_time: Duration) -> anyhow::Result
     let started = Instant::now();
     rig.restart()?;
     succeed(&request, true).await?;
-    rig.is_cold.set(false);
+    rig.condition.note_clean_request();
     Ok(started.elapsed())
 }

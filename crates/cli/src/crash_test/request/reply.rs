@@ -30,6 +30,8 @@ pub(crate) struct Answer {
     pub(crate) has_retry_after: bool,
     /// With `--own-lock`: whether this is how the service says that it has done the work before.
     pub(crate) means_done: bool,
+    /// Whether this is the result that `--expect-status` names.
+    pub(crate) is_expected: bool,
 }
 
 impl Reply {
@@ -49,7 +51,7 @@ impl Reply {
         let location = head.headers.get(LOCATION);
         let location = location.map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
         let answer =
-            Answer { status, body: Some(body), location, has_retry_after, means_done: false };
+            Answer { status, body: Some(body), location, has_retry_after, ..Answer::default() };
         let asks_for_retry = RETRIED.contains(&status) || status >= 400 && has_retry_after;
         if status >= 500 || asks_for_retry && !is_stored {
             Self::Retry(answer)
@@ -72,7 +74,7 @@ impl Reply {
 
 impl Answer {
     pub(crate) fn is_success(&self) -> bool {
-        self.status < 400 || self.means_done
+        self.status < 400 || self.is_expected || self.means_done
     }
 
     pub(crate) fn is_unauthorized(&self) -> bool {

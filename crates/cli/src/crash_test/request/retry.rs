@@ -75,7 +75,7 @@ impl Request<'_> {
             pause = RETRY_PAUSE_MAX.min(pause * 2);
             self.rig.listening().await?;
             is_done = self.deliver(self.rig.patience).await?;
-            attempts += usize::from(self.rig.has_responded.get());
+            attempts += usize::from(self.rig.condition.has_responded());
         }
         if is_done {
             self.finish(true).await?;

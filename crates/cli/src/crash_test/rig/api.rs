@@ -1,5 +1,6 @@
 //! `--api`: forwards to the user's mock of an HTTP API, records its writes, and breaks one of them.
 
+pub(crate) mod keys;
 mod provider;
 
 use std::collections::BTreeSet;
@@ -27,8 +28,9 @@ use crate::crash_test::learn::routes::{Route, Write};
 use crate::crash_test::request::http::BODY_BYTES;
 use crate::crash_test::request::values::Values;
 use crate::crash_test::trial::plan::ApiFault;
+use keys::{Place, Places};
 pub(crate) use provider::Handled;
-use provider::{Provider, error, idempotency_key};
+use provider::{Provider, error};
 
 #[derive(Debug)]
 pub(crate) struct Api {
@@ -51,12 +53,16 @@ struct State {
     keys: Vec<Values>,
     calls: Vec<Call>,
     trap: Option<Trap>,
+    /// Where a replayed call had its key, if the test only assumes that the API looks there.
+    guessed: Option<Place>,
 }
 
 /// An attempt to write.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     key: Option<Uuid>,
+    /// Whether it names that key, and no other.
+    pub(crate) has_one_key: bool,
     pub(crate) at: Instant,
     pub(crate) write: Write,
     /// For a PUT, a hash of its URL and its body.
@@ -64,6 +70,13 @@ pub(crate) struct Call {
     /// None if the fault was a 500.
     pub(crate) handled: Option<Handled>,
     pub(crate) fault: Option<ApiFault>,
+}
+
+impl Call {
+    /// Whether the API has refused this call, because its key was used with other parameters.
+    pub(crate) fn has_changed_parameters(&self) -> bool {
+        matches!(self.handled, Some(Handled::KeyReused(_)))
+    }
 }
 
 /// Breaks every call to a route but the first `skip`, because SDKs retry by themselves.
@@ -81,10 +94,11 @@ impl Api {
         host: IpAddr,
         variable: String,
         mock: String,
+        places: Places,
         gate: Gate,
     ) -> io::Result<Self> {
         let listener = TcpListener::bind((host, 0)).await?;
-        let (provider, state) = (Provider::new(mock), Mutex::default());
+        let (provider, state) = (Provider::new(mock, places), Mutex::default());
         let shared = Arc::new(Shared { variable, gate, provider, state });
         let peers = Peers::default();
         let api = Self {
@@ -116,6 +130,11 @@ impl Api {
     pub(crate) fn calls(&self, values: &Values) -> Vec<Call> {
         let state = self.shared.state.lock();
         state.calls.iter().filter(|call| call.key == Some(values.key)).cloned().collect()
+    }
+
+    /// See [`State::guessed`].
+    pub(crate) fn guessed_place(&self) -> Option<Place> {
+        self.shared.state.lock().guessed.clone()
     }
 
     /// The calls that the mock has accepted.
@@ -150,7 +169,7 @@ impl Shared {
         }
         let (method, path) = (request.method().to_string(), request.uri().path().to_owned());
         let write = Write { method, path };
-        if self.state.lock().owner(&request).1 {
+        if self.state.lock().owner(&request, &self.provider.places).1 {
             ensure!(self.gate.admits_call(&self.variable, write.clone()).await, "the call is lost");
         }
         // A provider finishes a write although its caller has died.
@@ -168,7 +187,9 @@ impl Shared {
         request: Request<Bytes>,
         write: Write,
     ) -> (Response<Bytes>, Option<ApiFault>) {
-        let (key, fault) = self.state.lock().admit(&request, &write);
+        let (key, fault) = self.state.lock().admit(&request, &write, &self.provider.places);
+        let has_one_key = self.state.lock().named(&request, &self.provider.places).len() == 1;
+        let guessed = self.provider.places.guessed(&request);
         let put = (request.method() == Method::PUT).then(|| {
             let mut hasher = DefaultHasher::new();
             (request.uri(), request.body()).hash(&mut hasher);
@@ -180,7 +201,11 @@ impl Shared {
             let (response, handled) = self.provider.write(request).await;
             (response, Some(handled))
         };
-        self.state.lock().calls.push(Call { key, at: Instant::now(), write, put, handled, fault });
+        let mut state = self.state.lock();
+        if guessed.is_some() && handled == Some(Handled::Replayed) {
+            state.guessed = guessed;
+        }
+        state.calls.push(Call { key, has_one_key, at: Instant::now(), write, put, handled, fault });
         (response, fault)
     }
 }
@@ -191,21 +216,27 @@ impl State {
         &mut self,
         request: &Request<Bytes>,
         write: &Write,
+        places: &Places,
     ) -> (Option<Uuid>, Option<ApiFault>) {
-        let (key, is_current) = self.owner(request);
+        let (key, is_current) = self.owner(request, places);
         let trap = self.trap.as_mut().filter(|_| is_current);
         (key, trap.and_then(|trap| trap.meet(write)))
     }
 
     /// The key to which a call belongs, and whether that is the current key.
-    fn owner(&self, request: &Request<Bytes>) -> (Option<Uuid>, bool) {
-        let uri = request.uri().to_string();
-        let header = idempotency_key(request).map(|key| key.as_bytes());
-        let parts = [uri.as_bytes(), header.unwrap_or_default(), request.body()];
-        let named = self.keys.iter().rfind(|key| parts.iter().any(|part| key.occur_in(part)));
+    fn owner(&self, request: &Request<Bytes>, places: &Places) -> (Option<Uuid>, bool) {
         let current = self.keys.last().map(|values| values.key);
-        let key = named.map(|values| values.key).or(current);
+        let key = self.named(request, places).pop().or(current);
         (key, key == current)
+    }
+
+    /// The keys that occur in a call, oldest first.
+    fn named(&self, request: &Request<Bytes>, places: &Places) -> Vec<Uuid> {
+        let uri = request.uri().to_string();
+        let sent_key = places.key(request).unwrap_or_default();
+        let parts = [uri.as_bytes(), &sent_key, request.body()];
+        let named = self.keys.iter().filter(|key| parts.iter().any(|part| key.occur_in(part)));
+        named.map(|values| values.key).collect()
     }
 }
 

@@ -24,17 +24,14 @@ impl Rig<'_> {
             // `--kill` may fail for a container that has exited.
             drop(self.service.kill());
         }
-        self.is_cold.set(true);
-        self.has_broken_connections.set(false);
-        self.has_responded.set(false);
+        self.condition.note_start();
         self.service.start(self.port)
     }
 
     /// Call this before connections break.
     pub(crate) fn note_broken_connections(&self) {
         self.service.watch_processes();
-        self.is_cold.set(true);
-        self.has_broken_connections.set(true);
+        self.condition.note_broken_connections();
     }
 
     /// Restarts the service, as its supervisor would, if one of its processes has exited since a
@@ -43,15 +40,14 @@ impl Rig<'_> {
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let exited = match self.service.check() {
             Ok(()) => self.service.lost_process(),
-            Err(_) if self.has_own_lock() && self.has_broken_connections.get() => {
+            Err(_) if self.has_own_lock() && self.condition.has_broken_connections() => {
                 Some("its command".to_owned())
             }
             Err(error) => return Err(error),
         };
         let Some(exited) = exited else { return Ok(()) };
         let note = format!("service: {exited} has exited, so the test restarts the service");
-        self.revivals.borrow_mut().push((Instant::now(), note));
-        self.was_revived.set(true);
+        self.condition.note_revival(note);
         self.restart()
     }
 

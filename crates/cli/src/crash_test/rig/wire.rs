@@ -4,6 +4,7 @@
 //! because `tests/fuzz` also compiles it.
 
 mod bson;
+mod effect;
 mod frames;
 mod functions;
 mod mongo;
@@ -38,10 +39,21 @@ pub(crate) struct Statement {
     pub(crate) is_in_transaction: bool,
     /// Of a read: whether it takes a lock, as `FOR UPDATE` does.
     pub(crate) is_locking: bool,
-    /// Of a read: the first function in it that is not built in, and so may write.
+    /// Of a read: the first function in it that may write.
     pub(crate) function: Option<String>,
     /// MongoDB's transactions belong to a session, which may change its connection.
     pub(crate) session: Option<u64>,
+    pub(crate) implied: Option<Implied>,
+}
+
+/// What a statement does to the transaction besides its own work. It is reported as a further
+/// statement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Implied {
+    /// MySQL commits before DDL and around table locks. Such a statement cannot be rolled back.
+    CommitBefore,
+    /// `AND CHAIN`.
+    BeginAfter,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +82,7 @@ impl Statement {
             is_locking: false,
             function: None,
             session: None,
+            implied: None,
         }
     }
 
@@ -149,8 +162,7 @@ impl Wire {
         if decoded.is_err() {
             self.protocol = Protocol::Other;
         }
-        found.iter_mut().for_each(|statement| self.follow_transaction(statement));
-        found
+        found.into_iter().flat_map(|statement| self.with_implied(statement)).collect()
     }
 
     /// Reads bytes of the server.
@@ -176,7 +188,18 @@ impl Wire {
         matches!(self.protocol, Protocol::Other)
     }
 
-    fn follow_transaction(&mut self, statement: &mut Statement) {
+    fn with_implied(&mut self, statement: Statement) -> impl Iterator<Item = Statement> + use<> {
+        let commits = statement.implied == Some(Implied::CommitBefore);
+        let before = (commits && (self.has_begun || self.is_manual))
+            .then(|| self.follow_transaction(Statement::new(Kind::Commit, b"commit", b"")));
+        let mut statement = self.follow_transaction(statement);
+        statement.is_in_transaction &= !commits;
+        let after = (statement.implied == Some(Implied::BeginAfter))
+            .then(|| self.follow_transaction(Statement::new(Kind::Begin, b"begin", b"")));
+        [before, Some(statement), after].into_iter().flatten()
+    }
+
+    fn follow_transaction(&mut self, mut statement: Statement) -> Statement {
         statement.is_in_transaction |= self.has_begun || self.is_manual;
         if let Kind::Autocommit(is_on) = statement.kind {
             if is_on && self.is_manual {
@@ -189,6 +212,7 @@ impl Wire {
             Kind::Commit | Kind::Rollback => self.has_begun = false,
             Kind::Read | Kind::Write | Kind::Autocommit(_) => {}
         }
+        statement
     }
 }
 

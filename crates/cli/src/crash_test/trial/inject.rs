@@ -1,5 +1,6 @@
 //! Makes the fault of a trial while its request is delivered.
 
+mod batch;
 mod concurrent;
 mod step;
 
@@ -47,7 +48,7 @@ pub(crate) enum Reach {
     /// The step was reached, and the response did not wait for its transaction, which is the
     /// request's first.
     AfterResponse,
-    /// The step is background work, and was not broken, because `--recovery` is missing.
+    /// The step is background work, and was not broken, because `--recovery` gives no time.
     Spared,
 }
 
@@ -56,12 +57,14 @@ pub(crate) struct Injector<'a> {
     pub(crate) rig: &'a Rig<'a>,
     pub(crate) baseline: &'a Baseline,
     pub(crate) request: &'a Request<'a>,
+    /// Whether a duplicate has reached the database while a step was held, in an earlier trial.
+    pub(crate) has_overlapped: bool,
 }
 
 impl Injector<'_> {
     /// Afterwards all faults are removed, and a killed service is started again.
     pub(crate) async fn inject(&self, trial: &Trial) -> anyhow::Result<Injected> {
-        let Self { rig, baseline, request } = self;
+        let Self { rig, baseline, request, .. } = self;
         let injected = match trial {
             Trial::Duplicate => self.during_delivery(async { Ok(true) }).await,
             Trial::ConcurrentDuplicates(complete) => self.duplicates(complete.as_ref()).await,
@@ -93,6 +96,7 @@ impl Injector<'_> {
             Trial::Outage => self.outage().await,
             Trial::AtStep { step, fault } => self.at_step(step, *fault).await,
             Trial::Restart => self.restart().await,
+            Trial::Batch => self.batch().await,
         }?;
         rig.check()?;
         let was_killed = !rig.service.is_running();
@@ -127,7 +131,7 @@ impl Injector<'_> {
         &self,
         step: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<Option<T>> {
-        let Self { rig, baseline, request } = self;
+        let Self { rig, baseline, request, .. } = self;
         let deadline = Instant::now() + rig.patience;
         let ended = async {
             loop {
@@ -276,7 +280,7 @@ impl Injector<'_> {
     }
 
     async fn outage(&self) -> anyhow::Result<Injected> {
-        let Self { rig, baseline, request } = self;
+        let Self { rig, baseline, request, .. } = self;
         request.finish(false).await?;
         sleep(baseline.settle).await;
         request.note("Tenure: becomes unreachable");

@@ -16,7 +16,7 @@ use crate::crash_test::verdict::report::Report;
 use crate::crash_test::verdict::{self, Observed, Outcome};
 
 /// Minimum time for late effects, and the margin after the expiry of a lock.
-const LATE: Duration = Duration::from_secs(1);
+pub(super) const LATE: Duration = Duration::from_secs(1);
 
 /// `open` are the trials without a finding so far.
 pub(crate) async fn revisit(
@@ -55,8 +55,7 @@ pub(crate) async fn revisit(
 }
 
 async fn recount(baseline: &Baseline, played: &mut Played<'_>) -> anyhow::Result<()> {
-    let Request { rig, values, .. } = &played.request;
-    let effects = rig.effects(values, &baseline.routes).await?;
+    let effects = trial::effects(&played.request, baseline).await?;
     if let Some(outcome) = verdict::judge_late(&baseline.expected, &effects) {
         if matches!(outcome, Outcome::Invalid(_)) {
             played.story.push("the effect was repeated after the trial had ended".to_owned());
@@ -79,7 +78,7 @@ async fn count_and_send(
 ) -> anyhow::Result<()> {
     let rig = request.rig;
     rig.turn_to(&request.values);
-    let before = rig.effects(&request.values, &baseline.routes).await?;
+    let before = trial::effects(request, baseline).await?;
     request.note(format!("after --own-lock: {before}; the caller sends a last duplicate"));
     // The duplicate must not make up for an effect that was owed before it.
     seen.when_done = (request.succeeded_at().is_some() || rig.http.is_none()).then_some(before);

@@ -20,6 +20,9 @@ pub(crate) struct Shape {
     pub(crate) dependencies: Vec<Dependency>,
     pub(crate) steps: Steps,
     pub(crate) has_own_lock: bool,
+    pub(crate) is_consumer: bool,
+    /// Whether a lock or a job's claim may expire while its request runs.
+    pub(crate) has_expiry: bool,
 }
 
 /// What goes through a `--via`.
@@ -63,6 +66,7 @@ pub(crate) enum Trial {
         fault: StepFault,
     },
     Restart,
+    Batch,
 }
 
 /// What happens while a step is held.
@@ -71,6 +75,8 @@ pub(crate) enum StepFault {
     Break,
     Kill,
     Duplicate,
+    /// A duplicate comes after all locks have expired.
+    LateDuplicate,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +104,8 @@ impl Trial {
     pub(crate) fn is_concurrent(&self) -> bool {
         matches!(
             self,
-            Self::ConcurrentDuplicates(_) | Self::AtStep { fault: StepFault::Duplicate, .. }
+            Self::ConcurrentDuplicates(_)
+                | Self::AtStep { fault: StepFault::Duplicate | StepFault::LateDuplicate, .. }
         )
     }
 }
@@ -141,7 +148,11 @@ impl fmt::Display for Trial {
                 StepFault::Break => write!(f, "break {} at {step}", step.variable),
                 StepFault::Kill => write!(f, "kill before {} {step}", step.variable),
                 StepFault::Duplicate => write!(f, "duplicate before {} {step}", step.variable),
+                StepFault::LateDuplicate => {
+                    write!(f, "duplicate during a slow {} {step}", step.variable)
+                }
             },
+            Self::Batch => f.write_str("duplicate in a batch"),
             Self::Restart => f.write_str("duplicate after a restart"),
         }
     }
@@ -184,6 +195,11 @@ pub(crate) fn trials(shape: &Shape) -> Vec<Trial> {
     trials.extend((!shape.has_own_lock).then_some(Trial::Outage));
     trials.extend(shape.steps.kept.iter().flat_map(|step| at_step(step, shape.has_own_lock)));
     trials.extend(shape.has_own_lock.then_some(Trial::Restart));
+    let calls = shape.steps.kept.iter().filter(|step| shape.has_expiry && !step.is_statement);
+    trials.extend(
+        calls.map(|step| Trial::AtStep { step: step.clone(), fault: StepFault::LateDuplicate }),
+    );
+    trials.extend(shape.is_consumer.then_some(Trial::Batch));
     trials
 }
 

@@ -31,6 +31,16 @@ impl Amount {
         self.magnitude == 0
     }
 
+    /// Of the magnitudes.
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self { magnitude: self.magnitude.saturating_add(other.magnitude), ..self }
+    }
+
+    /// Of the magnitudes, and at least 0.
+    pub(crate) fn minus(self, other: Self) -> Self {
+        Self { magnitude: self.magnitude.saturating_sub(other.magnitude), ..self }
+    }
+
     pub(crate) fn increment(&mut self) {
         self.magnitude += ONE;
     }

@@ -1,4 +1,5 @@
-//! What even a valid run does not show: the faults that it leaves out, and what it assumes.
+//! What this valid run does not show: the faults that it has left out, and what it has assumed.
+//! What no run shows is in `--help`.
 
 use tenure_testing::Operation;
 
@@ -24,13 +25,15 @@ pub(crate) fn of(rig: &Rig<'_>, baseline: &Baseline) -> Vec<String> {
          its own address for the database?",
         bypassing.join(" and ")
     );
-    let refusal = rig.done.borrow().as_ref().filter(|it| it.status >= 400).map(|it| {
+    let refusal = rig.caller.assumed_done().map(|it| {
         format!(
             "callers that treat {} as a failure. A clean duplicate gets that response, so the test \
              counts it as a success",
             it.in_words()
         )
     });
+    let has_background_call = shape.has_expiry
+        && shape.steps.kept.iter().any(|step| step.is_background && !step.is_statement);
     let gaps: &[(bool, &str)] = &[
         (refusal.is_some(), refusal.as_deref().unwrap_or_default()),
         (shape.dependencies.is_empty(), "crashes between commits, and database errors: add --via"),
@@ -40,44 +43,39 @@ pub(crate) fn of(rig: &Rig<'_>, baseline: &Baseline) -> Vec<String> {
             "a race between two processes: --instances 1 says that production runs only one",
         ),
         (
-            rig.was_revived.get(),
+            rig.condition.was_ever_revived(),
             "a deployment without a supervisor: a process of the service exited after a broken \
              connection, and the test restarted the service",
         ),
-        (shape.calls.is_empty(), "calls to other APIs: add --api"),
+        (
+            !shape.dependencies.is_empty() && rig.http.is_some() && rig.service.has_unseen_peer(),
+            "faults on a connection of the service that has no --via or --api",
+        ),
         (has_tenure && !completes, "crashes around a complete, because the request showed none"),
         (shape.unaimed > 0, &unaimed),
         (usual.bodies_vary, "response bodies, which differ even for a clean duplicate"),
-        (
-            !has_tenure && rig.http.is_some() && !usual.bodies_vary,
-            "the IDs in the response to a duplicate",
-        ),
-        (!shape.dependencies.is_empty(), "errors of database reads that do not contain the key"),
         (baseline.has_idle_writes, "writes without the key that the idle service also makes"),
         (!undecoded.is_empty(), &other_protocols),
         (!shape.steps.repeated.is_empty(), &repeated),
         (!shape.steps.occasional.is_empty(), &occasional),
-        (rig.args.recovery.is_none(), "a job that is redelivered after the run: add --recovery"),
         (
-            rig.http.as_ref().is_some_and(|http| http.adds_key),
-            "senders without an Idempotency-Key, such as webhooks and forms: add -H 'Idempotency-Key:'",
+            has_background_call
+                && !baseline.is_polling
+                && !has_tenure
+                && rig.args.instances.is_none(),
+            "a second worker that takes over a slow job, unless the service runs two: add --instances 2",
         ),
         (
-            rig.has_seen_bare_conflict.get(),
+            rig.http.as_ref().is_some_and(|http| http.adds_key),
+            "senders without an Idempotency-Key, such as webhooks and forms: if you have any, add -H 'Idempotency-Key:'",
+        ),
+        (
+            rig.caller.has_retried_bare_conflict(),
             "callers that do not retry a 409 without Retry-After, as many HTTP libraries do not",
         ),
         (
             shape.calls.iter().any(|(_, route)| route.method == "PUT"),
             "an API for which a second identical PUT is a second effect",
-        ),
-        (true, "effects that no --count or --api sees"),
-        (
-            has_tenure,
-            "two faults in one request, and a paused holder that resumes: see `tenure chaos`",
-        ),
-        (
-            !has_tenure,
-            "two faults in one request, and a request that is paused until its lock expires",
         ),
     ];
     let direct = baseline.bypass.processes.iter().map(|(variable, process)| {
@@ -86,7 +84,15 @@ pub(crate) fn of(rig: &Rig<'_>, baseline: &Baseline) -> Vec<String> {
              {variable}"
         )
     });
+    let guessed = rig.apis.iter().filter_map(|(variable, api)| {
+        let place = api.guessed_place()?;
+        Some(format!(
+            "an API at {variable} that ignores {place}, which the test took for its idempotency \
+             key: name the right place with --provider-key"
+        ))
+    });
     direct
+        .chain(guessed)
         .chain(gaps.iter().filter(|(applies, _)| *applies).map(|(_, gap)| (*gap).to_owned()))
         .collect()
 }

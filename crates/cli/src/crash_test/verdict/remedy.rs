@@ -23,8 +23,26 @@ const FAIL_CLOSED: Remedy = Remedy {
     page: "docs/use/request-receipts.md#keep-serving-without-the-cluster",
 };
 const PROVIDER_KEY: Remedy = Remedy {
-    text: "send the API an Idempotency-Key that is the same for every attempt",
+    text: "send the API an Idempotency-Key that is the same for every attempt. If the API takes its \
+           key in another place, name that place with --provider-key",
     page: "docs/use/payments.md",
+};
+const SLOW_CALL: Remedy = Remedy {
+    text: "the lock or the job's claim expired during the call, and a second attempt called too. \
+           Looking first does not prevent that: send the API an Idempotency-Key that is the same for \
+           every attempt",
+    page: OWN_REMEDIES,
+};
+pub(crate) const CHANGED_PARAMETERS: Remedy = Remedy {
+    text: "send the API the same parameters with every attempt, because it refuses its idempotency \
+           key with other parameters. Store what can change, such as a price, a time or a new ID, \
+           before the call",
+    page: OWN_REMEDIES,
+};
+const EACH_MESSAGE: Remedy = Remedy {
+    text: "decide for each message of a batch whether it is a duplicate, as with ON CONFLICT DO \
+           NOTHING. A unique violation rolls back the new messages of the batch too",
+    page: OWN_REMEDIES,
 };
 const RECEIPT: Remedy = Remedy {
     text: "commit a receipt in the same transaction as the write",
@@ -105,10 +123,18 @@ pub(crate) const NO_OVERLAP: &str = "no duplicate reached the database while its
 pub(crate) struct Circumstances {
     pub(crate) has_own_lock: bool,
     pub(crate) reach: Reach,
+    /// Whether an API has refused a retry for that reason.
+    pub(crate) has_changed_parameters: bool,
 }
 
 pub(crate) fn of(trial: &Trial, finding: &Finding, circumstances: Circumstances) -> Remedy {
+    let is_slow = matches!(trial, Trial::AtStep { fault: StepFault::LateDuplicate, .. });
+    if circumstances.has_changed_parameters && !matches!(finding, Finding::Repeated { .. }) {
+        return CHANGED_PARAMETERS;
+    }
     match (finding, circumstances.has_own_lock) {
+        _ if *trial == Trial::Batch => EACH_MESSAGE,
+        (Finding::Repeated { source: Source::Api(..), .. }, _) if is_slow => SLOW_CALL,
         (Finding::Missing { .. }, _) if circumstances.reach == Reach::Background => DURABLE_JOB,
         (Finding::Missing { .. }, _) if circumstances.reach == Reach::AfterResponse => RESPOND_LAST,
         (Finding::Stuck(_), _) => EXPIRING_LOCK,
@@ -156,6 +182,9 @@ pub(crate) fn of_no_overlap(args: &Args) -> String {
         remedies.push(
             "Run two workers, give the service two replicas in Compose, or pass --instances 2.",
         );
+    }
+    if args.recovery_time().is_some() && !args.api.is_empty() {
+        remedies.push("A background job needs a second worker too, which could take it over.");
     }
     if args.send.is_some() {
         remedies.push("The broker must be able to give a duplicate to another consumer.");

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
+use anyhow::ensure;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -10,10 +11,11 @@ use super::remedy::{self, Circumstances, NO_OVERLAP};
 use super::{Finding, Outcome, Verdict};
 use crate::common::output::{self, Format, harmless, say};
 use crate::common::shell::quoted;
-use crate::crash_test::args::Args;
+use crate::crash_test::args::{Args, Recovery};
 use crate::crash_test::learn::Baseline;
-use crate::crash_test::trial::Played;
+use crate::crash_test::learn::steps::Step;
 use crate::crash_test::trial::plan::Trial;
+use crate::crash_test::trial::{Played, Skip};
 
 #[derive(Debug)]
 pub(crate) struct Report {
@@ -21,12 +23,23 @@ pub(crate) struct Report {
     started: Instant,
     has_own_lock: bool,
     has_recovery: bool,
+    /// Whether a run can be valid without the trials of background work.
+    may_skip: bool,
     /// What to say if a duplicate has waited in the service.
     no_overlap: String,
-    /// The names of the trials without `--only`, and without those that are not covered.
+    /// The names of the trials without `--only`, and without those that were skipped.
     planned: Vec<String>,
+    skipped: Vec<Skipped>,
     gaps: Vec<String>,
     rows: Vec<Row>,
+}
+
+#[derive(Debug)]
+struct Skipped {
+    name: String,
+    /// With its variable.
+    step: String,
+    why: Skip,
 }
 
 #[derive(Debug)]
@@ -39,15 +52,18 @@ struct Row {
 
 impl Report {
     pub(crate) fn new(format: Format, args: &Args) -> Self {
-        let (has_own_lock, has_recovery) = (args.own_lock.is_some(), args.recovery.is_some());
-        let (planned, gaps, rows) = Default::default();
+        let (has_own_lock, has_recovery) =
+            (args.own_lock.is_some(), args.recovery_time().is_some());
+        let (planned, skipped, gaps, rows) = Default::default();
         Self {
             format,
             started: Instant::now(),
             has_own_lock,
             has_recovery,
             no_overlap: remedy::of_no_overlap(args),
+            may_skip: args.recovery == Some(Recovery::Skip),
             planned,
+            skipped,
             gaps,
             rows,
         }
@@ -78,25 +94,40 @@ impl Report {
         self.progress(self.as_text(trial, played))
     }
 
-    /// Lists a trial's step as not covered.
-    pub(crate) fn leave_out(&mut self, trial: &Trial, gap: String) -> anyhow::Result<()> {
-        self.planned.retain(|name| *name != trial.to_string());
+    /// Counts a trial as skipped, and lists its step as not covered.
+    pub(crate) fn skip(&mut self, trial: &Trial, step: &Step, why: Skip) -> anyhow::Result<()> {
+        let (name, step) = (trial.to_string(), format!("{} {step}", step.variable));
+        let reason = match why {
+            Skip::Background => "is background work, and --recovery gives no time for it",
+            Skip::NotReached => "two requests did not reach",
+        };
+        let gap = format!("{step}, which {reason}");
         if !self.gaps.contains(&gap) {
             self.gaps.push(gap);
         }
-        self.progress(format_args!("{trial}: not covered"))
+        self.planned.retain(|planned| *planned != name);
+        self.skipped.push(Skipped { name, step, why });
+        self.progress(format_args!("{trial}: skipped"))
     }
 
     pub(crate) fn add_gaps(&mut self, gaps: Vec<String>) {
         self.gaps.extend(gaps);
     }
 
-    pub(crate) fn gaps(&self) -> &[String] {
-        &self.gaps
-    }
-
-    pub(crate) fn has_trials(&self) -> bool {
-        !self.rows.is_empty()
+    /// Fails if the trials that ran cannot make the run valid.
+    pub(crate) fn check_coverage(&self) -> anyhow::Result<()> {
+        let background = self.skipped.iter().filter(|it| it.why == Skip::Background);
+        let mut steps: Vec<_> = background.map(|it| it.step.as_str()).collect();
+        steps.dedup();
+        ensure!(
+            self.may_skip || steps.is_empty(),
+            "the trials of background work were skipped: {}. A crash there may lose an effect after \
+             the response or the acknowledgment. Add --recovery with the time that this work needs to \
+             recover, or 0 if nothing recovers it. --recovery skip accepts the skipped trials",
+            steps.join(", ")
+        );
+        ensure!(!self.rows.is_empty(), "no selected trial could run: {}", self.gaps.join("; "));
+        Ok(())
     }
 
     /// Prints the verdict. `error` is why the run broke off.
@@ -119,8 +150,13 @@ impl Report {
         }
         let passed = self.rows.iter().filter(|row| row.verdict == Verdict::Valid).count();
         let name = verdict.name();
+        let due = if error.is_some() { ran.max(self.planned.len()) } else { ran };
+        let (all, skipped) = match self.skipped.len() {
+            0 => (due, String::new()),
+            count => (due + count, format!(", {count} skipped")),
+        };
         self.print(format_args!(
-            "verdict: {name} ({passed} of {ran} trials passed, in {seconds} s)"
+            "verdict: {name} ({passed} of {all} trials passed{skipped}, in {seconds} s)"
         ))?;
         if self.format == Format::Json {
             let trials: Vec<_> = self.rows.iter().map(|row| &row.json).collect();
@@ -130,6 +166,7 @@ impl Report {
             let summary = json!({
                 "verdict": name, "seconds": seconds, "trials": trials,
                 "not_tested": not_tested, "not_covered": self.gaps,
+                "skipped": Vec::from_iter(self.skipped.iter().map(|it| &it.name)),
             });
             output::object(self.format, &summary.to_string())?;
         }
@@ -159,9 +196,14 @@ impl Report {
         let remedy = remedy::of(
             trial,
             finding,
-            Circumstances { has_own_lock: self.has_own_lock, reach: played.reach },
+            Circumstances {
+                has_own_lock: self.has_own_lock,
+                reach: played.reach,
+                has_changed_parameters: played.request.has_changed_parameters(),
+            },
         );
         let patience = match (finding, self.has_recovery) {
+            _ if remedy == remedy::CHANGED_PARAMETERS => "",
             (Finding::Missing { .. }, false) => {
                 ". If a background job makes up for it later, add --recovery 30s, or as long as the job needs"
             }
@@ -221,8 +263,8 @@ impl Report {
         };
         let Played { outcome, request, story, .. } = played;
         let not_tested = match outcome {
-            Outcome::NotTested(why) => Some(why),
-            Outcome::NotOverlapped => Some(&self.no_overlap),
+            Outcome::NotTested(why) => Some(why.to_string()),
+            Outcome::NotOverlapped => Some(self.no_overlap.clone()),
             _ => None,
         };
         json!({

@@ -51,11 +51,18 @@ fn of_exchange(one: &Exchange) -> String {
 }
 
 fn of_call(name: &str, call: &Call) -> String {
-    let outcome = match call.handled {
+    let outcome = match &call.handled {
         None => "gets 500".to_owned(),
         Some(Handled::Written) => "takes effect".to_owned(),
-        Some(Handled::Replayed) => "is replayed for its Idempotency-Key".to_owned(),
-        Some(Handled::KeyReused) => "gets 400: its Idempotency-Key had other parameters".to_owned(),
+        Some(Handled::Replayed) => "is replayed for its idempotency key".to_owned(),
+        Some(Handled::KeyReused(fields)) => {
+            let names = if fields.is_empty() {
+                String::new()
+            } else {
+                format!(" ({:.200})", fields.join(", "))
+            };
+            format!("gets 400: its idempotency key had other parameters{names}")
+        }
         Some(Handled::Failed(status)) => format!("gets {status} from the mock"),
     };
     let is_lost = call.fault == Some(ApiFault::LoseResponse);

@@ -1,66 +1,68 @@
-//! Makes a mock behave like a provider: it acts once per `Idempotency-Key`, which most mocks ignore.
+//! Makes a mock behave like a provider: it acts once per idempotency key, which most mocks ignore.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use hyper::header::{
     CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, HeaderValue, TRANSFER_ENCODING,
 };
 use hyper::{Method, Request, Response, StatusCode};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
-use crate::crash_test::request::http::{IDEMPOTENCY_KEY, exchange};
+use super::keys::{self, Places};
+use crate::crash_test::request::http::exchange;
 
-/// An `Idempotency-Key` is valid for one method and path.
-type Key = (Method, String, HeaderValue);
+/// An idempotency key is valid for one method and path.
+type Key = (Method, String, Vec<u8>);
+type FirstCall = (Request<Bytes>, Response<Bytes>);
 
 #[derive(Debug)]
 pub(super) struct Provider {
     /// host:port.
     mock: String,
+    pub(super) places: Places,
     /// Locked during a write, so that a concurrent duplicate waits for its response.
-    stored: Mutex<HashMap<Key, (Parameters, Response<Bytes>)>>,
+    stored: Mutex<HashMap<Key, FirstCall>>,
 }
 
 /// What became of a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Handled {
     Written,
     Replayed,
-    /// The key was used before with other parameters.
-    KeyReused,
+    /// The key was used before with other parameters. Has the names of the fields that differ.
+    KeyReused(Vec<String>),
     /// The mock has responded with this error, or 502 stands for no response.
     Failed(u16),
 }
 
 impl Provider {
-    pub(super) fn new(mock: String) -> Self {
-        Self { mock, stored: Mutex::default() }
+    pub(super) fn new(mock: String, places: Places) -> Self {
+        Self { mock, places, stored: Mutex::default() }
     }
 
     pub(super) async fn write(&self, request: Request<Bytes>) -> (Response<Bytes>, Handled) {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-        let key = idempotency_key(&request).map(|key| (method, path, key.clone()));
-        let parameters = Parameters::of(&request);
+        let key = self.places.key(&request).map(|key| (method, path, key));
         let mut stored = self.stored.lock().await;
         match key.as_ref().and_then(|key| stored.get(key)) {
-            Some((first, response)) if *first == parameters => {
+            Some((first, response)) if Parameters::of(first) == Parameters::of(&request) => {
                 return (response.clone(), Handled::Replayed);
             }
-            Some(_) => {
-                let why = "this Idempotency-Key was used with other parameters";
+            Some((first, _)) => {
+                let why = "this idempotency key was used with other parameters";
                 let response = error(StatusCode::BAD_REQUEST, "idempotency_error", why);
-                return (response, Handled::KeyReused);
+                return (response, Handled::KeyReused(changed_fields(first, &request)));
             }
             None => {}
         }
-        let response = self.forward(request).await;
+        let response = self.forward(request.clone()).await;
         let status = response.status().as_u16();
         if status >= 400 {
             return (response, Handled::Failed(status));
         }
-        stored.extend(key.map(|key| (key, (parameters, response.clone()))));
+        stored.extend(key.map(|key| (key, (request, response.clone()))));
         (response, Handled::Written)
     }
 
@@ -88,9 +90,12 @@ impl Provider {
     }
 }
 
-/// `X-Request-Id` is no such key: providers log it, and act again.
-pub(super) fn idempotency_key(request: &Request<Bytes>) -> Option<&HeaderValue> {
-    request.headers().get(IDEMPOTENCY_KEY).or_else(|| request.headers().get("paypal-request-id"))
+/// The top-level fields that differ between two bodies.
+fn changed_fields(one: &Request<Bytes>, other: &Request<Bytes>) -> Vec<String> {
+    let (one, other) = (keys::body(one), keys::body(other));
+    let names: BTreeSet<_> =
+        [&one, &other].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
+    names.into_iter().filter(|name| one.get(name) != other.get(name)).cloned().collect()
 }
 
 pub(super) fn error(status: StatusCode, kind: &str, message: &str) -> Response<Bytes> {

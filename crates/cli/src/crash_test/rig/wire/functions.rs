@@ -1,4 +1,4 @@
-//! Finds the functions that a query calls, and tells the database's own from the application's.
+//! Finds the functions that a query calls, and tells which of them may write.
 
 use super::is_among;
 use super::sql::is;
@@ -11,7 +11,8 @@ const KEYWORDS: &str = "against all and any array as between binary by case char
     materialized mod next not numeric of offset on only operator or over partition regexp rlike \
     rollup row rows select sets some then time timestamp to union using value values varchar \
     varying when where xor zone";
-/// The common functions of PostgreSQL, MySQL and MariaDB. None of them changes a table.
+/// The common functions of PostgreSQL, MySQL and MariaDB. None of them changes a table or sends
+/// a message. `nextval` only draws a number, and a gap in a sequence is no effect.
 const BUILT_IN: &str = "abs adddate age any_value array_agg array_append array_cat array_length \
     array_lower array_position array_remove array_to_json array_to_string array_upper ascii avg \
     bin_to_uuid bit_and bit_length bit_or bool_and bool_or btrim cardinality cast ceil ceiling \
@@ -45,6 +46,14 @@ const BUILT_IN: &str = "abs adddate age any_value array_agg array_append array_c
     utc_timestamp uuid uuid_generate_v4 uuid_to_bin uuidv4 uuidv7 variance version \
     websearch_to_tsquery year";
 
+/// The beginnings and ends of the names of PostgreSQL's `pg_` functions that only read or lock.
+/// Others have effects, as `pg_notify` and `pg_logical_emit_message` do.
+const PG_PREFIXES: &str = "advisory_ backend_pid blocking_pids client_encoding collation_for current_ \
+    describe_object encoding_ get_ has_role identify_object input_ is_ last_ listening_channels \
+    my_temp_schema options_to_table postmaster_start_time size_ sleep snapshot_ stat_get_ \
+    try_advisory_ typeof visible_in_snapshot wal_lsn_diff xact_";
+const PG_SUFFIXES: &str = "_is_visible _size";
+
 /// A name that a parenthesis follows.
 #[derive(Debug)]
 pub(super) struct Call<'a> {
@@ -54,15 +63,20 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
-    pub(super) fn is_built_in(&self) -> bool {
-        match self.schema {
-            Some(schema) => is_among("information_schema pg_catalog", schema),
-            None => {
-                self.name.starts_with(b"pg_")
-                    || is_among(KEYWORDS, &self.name)
-                    || is_among(BUILT_IN, &self.name)
-            }
+    pub(super) fn may_write(&self) -> bool {
+        if let Some(schema) = self.schema.filter(|schema| !is_among("pg_catalog", schema)) {
+            return !is_among("information_schema", schema);
         }
+        let is_harmless = match self.name.strip_prefix(b"pg_") {
+            Some(name) => {
+                PG_PREFIXES.split_whitespace().any(|prefix| name.starts_with(prefix.as_bytes()))
+                    || PG_SUFFIXES
+                        .split_whitespace()
+                        .any(|suffix| name.ends_with(suffix.as_bytes()))
+            }
+            None => is_among(KEYWORDS, &self.name) || is_among(BUILT_IN, &self.name),
+        };
+        !is_harmless
     }
 
     pub(super) fn locks(&self) -> bool {

@@ -3,7 +3,7 @@
 use super::frames::{Frames, until_zero};
 use super::prepared::Prepared;
 use super::tokens::Dialect;
-use super::{FindKey, Statement, Undecodable, sql};
+use super::{FindKey, Kind, Statement, Undecodable, sql};
 
 /// The types of the messages that a client sends after its startup message.
 const TYPES: &[u8] = b"BCDEFHPQSXcdfp";
@@ -52,6 +52,11 @@ impl Postgres {
                     let (name, parameters) = until_zero(rest);
                     found.push(self.prepared.execute(name, parameters, find_key));
                 }
+                // Drivers write large objects with this message.
+                b'F' => found.push(Statement {
+                    key: find_key(body),
+                    ..Statement::new(Kind::Write, b"function", b"")
+                }),
                 b'C' => {
                     first.strip_prefix(b"S").into_iter().for_each(|it| self.prepared.remove(it))
                 }

@@ -1,10 +1,11 @@
-//! Tells what an SQL statement does, and names it by its verb and table.
+//! Finds the verb and the table of an SQL statement, which are its name.
 
 use super::tokens::{self, Dialect, Token};
-use super::{FindKey, Kind, Statement, functions, hash, is_among, short};
+use super::{FindKey, Kind, Statement, effect, functions, hash, is_among, short};
 
-const READS: &str = "close deallocate declare desc describe discard explain fetch listen lock move \
-    prepare release reset savepoint select set show table unlisten unlock use values";
+/// The verbs of the statements that `EXPLAIN ANALYZE` can run.
+const EXPLAINED: &str =
+    "create declare delete execute insert merge refresh replace select table update values with";
 /// The verbs that make a `WITH` a write.
 const CHANGES: &str = "delete insert merge update";
 /// The verbs that a table or a procedure follows.
@@ -25,7 +26,7 @@ pub(super) fn statements<'a>(
             let before = text;
             let all = std::iter::from_fn(|| tokens::next(&mut text, dialect));
             let tokens: Vec<_> = all.take_while(|token| *token != Token::Symbol(b';')).collect();
-            if let Some(statement) = statement(&tokens) {
+            if let Some(statement) = statement(unwrapped(&tokens), dialect) {
                 let key = find_key(before.get(..before.len() - text.len())?);
                 return Some(Statement { key, shape: shape(&tokens), ..statement });
             }
@@ -48,7 +49,21 @@ pub(super) fn is(token: Option<&Token<'_>>, words: &str) -> bool {
     matches!(token, Some(Token::Word(word)) if is_among(words, word))
 }
 
-fn statement(tokens: &[Token<'_>]) -> Option<Statement> {
+/// The statement that runs inside `SET STATEMENT … FOR`, `EXPLAIN ANALYZE` or MariaDB's `ANALYZE`.
+fn unwrapped<'a>(mut tokens: &'a [Token<'a>]) -> &'a [Token<'a>] {
+    let find = |tokens: &[Token<'_>], words| tokens.iter().position(|it| is(Some(it), words));
+    while is(tokens.first(), "set") && is(tokens.get(1), "statement") {
+        let Some(rest) = find(tokens, "for").and_then(|at| tokens.get(at + 1..)) else { break };
+        tokens = rest;
+    }
+    let (head, inner) = tokens.split_at(find(tokens, EXPLAINED).unwrap_or(0));
+    let runs = is(head.first(), "analyze desc describe explain")
+        && find(head, "analyse analyze").is_some();
+    // `ANALYZE TABLE` updates statistics.
+    if runs && !is(inner.first(), "table") { inner } else { tokens }
+}
+
+fn statement(tokens: &[Token<'_>], dialect: Dialect) -> Option<Statement> {
     let mut at = tokens.iter().position(|token| matches!(token, Token::Word(_)))?;
     if is(tokens.get(at), "with") {
         // A statement follows a parenthesis, unlike the UPDATE of FOR UPDATE.
@@ -56,7 +71,11 @@ fn statement(tokens: &[Token<'_>]) -> Option<Statement> {
             matches!(pair.first(), Some(Token::Symbol(b'(' | b')'))) && is(pair.last(), CHANGES)
         };
         let Some(before) = tokens.windows(2).position(is_change) else {
-            return Some(query(Statement::new(Kind::Read, b"select", &source(tokens)), tokens));
+            // The verb of a very long statement may be in the part that is not kept.
+            let count = |symbol| tokens.iter().filter(|it| **it == Token::Symbol(symbol)).count();
+            let may_write = count(b'(') != count(b')') || effect::stores_result(tokens);
+            let kind = if may_write { Kind::Write } else { Kind::Read };
+            return Some(query(Statement::new(kind, b"select", &source(tokens)), tokens));
         };
         at = before + 1;
     }
@@ -70,9 +89,12 @@ fn statement(tokens: &[Token<'_>]) -> Option<Statement> {
         }
         _ => Vec::new(),
     };
-    let statement = Statement::new(kind(&verb, rest), &verb, &table);
+    let statement = Statement {
+        implied: effect::implied(&verb, rest, dialect),
+        ..Statement::new(effect::kind(&verb, rest, dialect), &verb, &table)
+    };
     Some(match verb.as_slice() {
-        b"select" | b"values" => query(statement, tokens),
+        b"declare" | b"select" | b"set" | b"show" | b"values" => query(statement, tokens),
         b"lock" => Statement { is_locking: true, ..statement },
         _ => statement,
     })
@@ -86,30 +108,8 @@ fn query(statement: Statement, tokens: &[Token<'_>]) -> Statement {
     };
     let is_locking =
         tokens.windows(2).any(is_clause) || functions::calls(tokens).any(|call| call.locks());
-    let unknown = functions::calls(tokens).find(|call| !call.is_built_in());
+    let unknown = functions::calls(tokens).find(|call| call.may_write());
     Statement { is_locking, function: unknown.map(|call| short(&call.name)), ..statement }
-}
-
-fn kind(verb: &[u8], rest: &[Token<'_>]) -> Kind {
-    match verb {
-        b"begin" => Kind::Begin,
-        b"start" if is(rest.first(), "transaction") => Kind::Begin,
-        b"commit" | b"end" => Kind::Commit,
-        b"rollback" if rest.iter().any(|token| is(Some(token), "to")) => Kind::Read,
-        b"rollback" | b"abort" => Kind::Rollback,
-        b"set" => autocommit(rest).map_or(Kind::Read, Kind::Autocommit),
-        _ if is_among(READS, verb) => Kind::Read,
-        _ => Kind::Write,
-    }
-}
-
-/// The value that a `SET` gives to `autocommit`.
-fn autocommit(tokens: &[Token<'_>]) -> Option<bool> {
-    let mut after = tokens.iter().skip_while(|token| !is(Some(token), "autocommit")).skip(1);
-    after.find_map(|token| match token {
-        Token::Word(value) | Token::Literal(value) => Some(!is_among("0 false off 'off'", value)),
-        Token::Quoted(_) | Token::Symbol(_) => None,
-    })
 }
 
 /// The table after the outermost `FROM`, or else the function that a `SELECT` begins with.

@@ -201,7 +201,7 @@ fn only_statement(sql: &str) -> Statement {
 }
 
 #[test]
-fn a_query_may_write_only_through_a_function_that_is_not_built_in() {
+fn a_query_may_write_through_a_function_that_is_not_known_to_be_harmless() {
     for sql in [
         "SELECT credit(1, 500)",
         "SELECT * FROM Credit(1, 500)",
@@ -217,10 +217,76 @@ fn a_query_may_write_only_through_a_function_that_is_not_built_in() {
     for sql in [
         "SELECT COUNT(*), max(a) FILTER (WHERE (b) IN (1)) FROM t WHERE NOT EXISTS (SELECT now())",
         "SELECT 'credit(1)', a::money(2), CAST(b AS bit(3)) /* credit(1) */ FROM t AS u(a, b)",
-        "WITH a(b) AS (VALUES (1)) SELECT pg_catalog.anything(b), pg_backend_pid() FROM a",
+        "WITH a(b) AS (VALUES (1)) SELECT pg_catalog.lower(b), pg_backend_pid() FROM a",
     ] {
         assert!(!only_statement(sql).may_write(), "{sql}");
     }
+}
+
+#[test]
+fn a_built_in_function_with_an_effect_may_write() {
+    for (sql, may_write) in [
+        ("SELECT pg_notify('a', 'b')", true),
+        ("SELECT pg_catalog.pg_notify('a', 'b')", true),
+        ("SELECT pg_logical_emit_message(true, 'outbox', 'b')", true),
+        ("SELECT pg_catalog.setval('a', 1)", true),
+        ("SELECT pg_catalog.lo_unlink(1)", true),
+        ("DECLARE c CURSOR FOR SELECT credit(1)", true),
+        ("SELECT pg_advisory_unlock(1), pg_current_xact_id(), pg_sleep(1), nextval('a')", false),
+        ("SELECT pg_catalog.pg_table_is_visible(1), pg_catalog.pg_get_expr(a, b)", false),
+    ] {
+        assert_eq!(only_statement(sql).may_write(), may_write, "{sql}");
+    }
+}
+
+#[test]
+fn a_statement_of_postgres_is_classified_by_what_it_can_do() {
+    for (sql, expected) in [
+        ("EXPLAIN INSERT INTO t VALUES (1)", "read explain"),
+        ("EXPLAIN (ANALYZE, FORMAT JSON) INSERT INTO t VALUES (1)", "write insert t"),
+        ("EXPLAIN ANALYZE SELECT 1 FROM t", "read select t"),
+        ("SELECT a INTO u FROM t", "write select t"),
+        ("WITH a AS (SELECT 1) SELECT * INTO u FROM a", "write select a"),
+        ("WITH a AS (VALUES (1), (2", "write select"),
+        ("NOTIFY a; DO $$ BEGIN END $$; EXECUTE p(1)", "write notify, write do, write execute"),
+        ("BEGIN; TRUNCATE t; COMMIT", "Begin, [write truncate t], Commit"),
+        ("BEGIN; COMMIT AND CHAIN; DELETE FROM t", "Begin, Commit, Begin, [write delete t]"),
+        ("BEGIN; COMMIT AND NO CHAIN; DELETE FROM t", "Begin, Commit, write delete t"),
+        ("BEGIN; PREPARE TRANSACTION 'a'; COMMIT PREPARED 'a'", "Begin, Commit, write commit"),
+        ("SET statement_timeout = 1; RESET ALL", "read set, read reset"),
+    ] {
+        assert_eq!(summary(&postgres(&[&format!("Q{sql}")])), expected, "{sql}");
+    }
+    assert_eq!(summary(&postgres(&["FKEY"])), "write function +key");
+}
+
+#[test]
+fn a_statement_of_mariadb_is_classified_by_what_it_can_do() {
+    let talk = |sql: &str| mysql(&[format!("\x03{sql}").as_bytes()]);
+    for (sql, expected) in [
+        ("SET STATEMENT max_statement_time=1, a='for' FOR INSERT t SET a=1", "write insert t"),
+        ("SET STATEMENT max_statement_time=1 FOR SELECT a FROM t FOR UPDATE", "read select t"),
+        ("BEGIN; SET STATEMENT max_statement_time=1 FOR COMMIT", "Begin, Commit"),
+        ("/*!50000 DELETE FROM t */; /*M! DELETE FROM u */", "write delete t, write delete u"),
+        ("ANALYZE FORMAT=JSON UPDATE t SET a=1; ANALYZE TABLE t", "write update t, write analyze"),
+        (
+            "SELECT a INTO @a FROM t; SELECT a FROM t INTO OUTFILE 'a'",
+            "read select t, write select t",
+        ),
+        ("SET NAMES utf8; SET @a = @@global.b", "read set, read set"),
+        ("SET GLOBAL autocommit=0; SET a=1, @@global.b=1", "write set, write set"),
+        ("BEGIN NOT ATOMIC DO 1; DELETE FROM t; END", "write begin, write delete t, read end"),
+        ("BEGIN; TRUNCATE t; DELETE FROM u", "Begin, Commit, write truncate t, write delete u"),
+        ("BEGIN; CREATE TEMPORARY TABLE t (a int)", "Begin, [write create t]"),
+        ("SET autocommit=0; UNLOCK TABLES", "Autocommit(false), Commit, read unlock"),
+        (
+            "XA START 'a'; DELETE FROM t; XA END 'a'; XA PREPARE 'a'; XA COMMIT 'a'",
+            "Begin, [write delete t], [read xa], [write xa], Commit",
+        ),
+    ] {
+        assert_eq!(summary(&talk(sql)), expected, "{sql}");
+    }
+    assert!(decode(&talk("SET @a = credit(1)")).0[0].may_publish());
 }
 
 #[test]

@@ -58,6 +58,10 @@ fn comment(text: &[u8], dialect: Dialect) -> Option<usize> {
     match (text, dialect) {
         ([b'-', b'-', ..], Dialect::Postgres)
         | ([b'#', ..] | [b'-', b'-', ..=b' ', ..], Dialect::Mysql) => Some(line()),
+        // MySQL and MariaDB run what is in such a comment, so only its opening and its version go.
+        ([b'/', b'*', b'!', rest @ ..] | [b'/', b'*', b'M', b'!', rest @ ..], Dialect::Mysql) => {
+            Some(text.len() - rest.len() + rest.iter().take_while(|it| it.is_ascii_digit()).count())
+        }
         ([b'/', b'*', ..], _) => {
             let (mut depth, mut at) = (1, 2);
             while depth > 0 && at < text.len() {

@@ -13,6 +13,7 @@ use crate::crash_test::learn::steps::Step;
 use crate::crash_test::learn::tenure_steps::TenureStep;
 use crate::crash_test::rig::gate::Held;
 use crate::crash_test::rig::{LOOK, POLL};
+use crate::crash_test::trial::late::LATE;
 
 const CONCURRENT_DUPLICATES: usize = 4;
 /// How many duplicates are sent until one reaches the database. A load balancer or a broker may
@@ -36,12 +37,33 @@ impl Injector<'_> {
         Ok(Injected { is_done, reach: Reach::Reached })
     }
 
+    pub(super) fn beyond_expiry(&self) -> Duration {
+        self.rig.expiry() + LATE
+    }
+
+    /// As [`Self::overtake`], but only after the lock or the job's claim has had time to expire.
+    pub(super) async fn overtake_late(&self, held: Held, step: &Step) -> anyhow::Result<bool> {
+        let Self { rig, baseline, request, .. } = self;
+        let delay = self.beyond_expiry();
+        request.note(format!("{}: is slow, and takes over {delay:?}", step.variable));
+        let ((), meanwhile) = rig.gate.record(sleep(delay)).await;
+        let is_done = self.overtake(held, step).await?;
+        // If the polling stops, the only worker is the one that is held, and nobody can take its job.
+        let is_alone = step.is_background && baseline.is_polling && meanwhile.is_empty();
+        if is_alone && rig.has_own_lock() && rig.args.instances.is_none() {
+            request.was_overlapped.set(Some(false));
+        }
+        Ok(is_done)
+    }
+
     /// Sends a duplicate, and lets the step go on when the duplicate has ended or has had its time.
     /// Returns whether the duplicate's caller is done.
     pub(super) async fn overtake(&self, held: Held, step: &Step) -> anyhow::Result<bool> {
-        let Self { rig, baseline, request } = self;
+        let Self { rig, baseline, request, .. } = self;
         let has_arrived = || {
-            rig.args.instances == Some(1)
+            // Tenure stops a duplicate before the database.
+            !rig.has_own_lock()
+                || rig.args.instances == Some(1)
                 || rig.gate.has_recorded(|sent| sent.is_of_request(&baseline.own_shapes))
         };
         let (mut running, mut is_done) = (FuturesUnordered::new(), false);
@@ -77,15 +99,14 @@ impl Injector<'_> {
                     }
                 }
                 // A service that runs duplicates concurrently may find the result by a hashed key.
-                let has_not_waited = is_done && pending.is_none() && rig.has_overlapped.get();
+                let has_not_waited = is_done && pending.is_none() && self.has_overlapped;
                 if was_seen || has_not_waited {
-                    rig.has_overlapped.set(true);
                     return Ok(true);
                 }
             }
             anyhow::Ok(false)
         };
-        request.was_not_overlapped.set(!rig.gate.record(overtaken).await.0?);
+        request.was_overlapped.set(Some(rig.gate.record(overtaken).await.0?));
         request.note(format!("{}: \"{step}\" goes on", step.variable));
         held.pass();
         while let Some(done) = running.next().await {

@@ -1,6 +1,7 @@
 //! The faults at one step: a statement, or a write to an API.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -13,13 +14,15 @@ use crate::crash_test::trial::plan::StepFault;
 
 impl Injector<'_> {
     pub(super) async fn at_step(&self, step: &Step, fault: StepFault) -> anyhow::Result<Injected> {
-        let Self { rig, baseline, request } = self;
+        let Self { rig, baseline, request, .. } = self;
         let coming = rig.gate.hold(step.clone(), baseline.namer.clone());
         let duplicate_is_done = Cell::new(false);
+        let delay =
+            if fault == StepFault::LateDuplicate { self.beyond_expiry() } else { Duration::ZERO };
         let (reach, is_done) = tokio::try_join!(
             biased;
             self.break_held(coming, step, fault, &duplicate_is_done),
-            request.deliver(rig.patience)
+            request.deliver(rig.patience + delay)
         )?;
         Ok(Injected { is_done: is_done || duplicate_is_done.get(), reach })
     }
@@ -37,7 +40,7 @@ impl Injector<'_> {
         };
         request.note(format!("{}: \"{step}\" is held", step.variable));
         let is_background = self.ends_while_held().await?;
-        if is_background && rig.args.recovery.is_none() && !step.cannot_recover() {
+        if is_background && rig.args.recovery_time().is_none() && !step.cannot_recover() {
             held.pass();
             return Ok(Reach::Spared);
         }
@@ -49,6 +52,9 @@ impl Injector<'_> {
             }
             StepFault::Kill => self.kill().await?,
             StepFault::Duplicate => duplicate_is_done.set(self.overtake(held, step).await?),
+            StepFault::LateDuplicate => {
+                duplicate_is_done.set(self.overtake_late(held, step).await?)
+            }
         }
         Ok(match is_background {
             true if step.cannot_recover() => Reach::AfterResponse,
@@ -59,7 +65,7 @@ impl Injector<'_> {
 
     /// Whether the caller gets its success, or the queue empties, without the held step.
     async fn ends_while_held(&self) -> anyhow::Result<bool> {
-        let Self { rig, baseline, request } = self;
+        let Self { rig, baseline, request, .. } = self;
         let deadline = Instant::now() + baseline.hold;
         loop {
             let is_last = Instant::now() >= deadline;
