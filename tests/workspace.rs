@@ -207,7 +207,7 @@ const ONLY: [(&str, &[&str]); 10] = [
             "tenure-simulation",
         ],
     ),
-    ("axum", &["tenure-network", "tenure-tests"]),
+    ("axum", &["tenure-idempotency", "tenure-network", "tenure-tests"]),
     ("anyhow", &["tenure", "tenure-bench", "tenure-rocksdb", "tenure-tests"]),
     ("clap", &["tenure", "tenure-jepsen", "tenure-simulation"]),
     (

@@ -307,7 +307,7 @@ impl Fleet {
         }
         let (host, joins, data_dir) = (member.host, member.joins.clone(), member.data_dir.clone());
         let log = OpenOptions::new().create(true).append(true).open(self.log_path(id))?;
-        let mut server = tenure(&["server", "--exit-with-parent"]);
+        let mut server = tenure(&["server", "--exit-with-parent", "--is-new-cluster"]);
         if let Some(folder) = &self.secured {
             let own = folder.join(format!("node-{host}"));
             server.arg("--tls-cert").arg(own.join("node.crt"));

@@ -344,7 +344,7 @@ fn assert_restorable(node: &str) {
     let (http, rpc) = (ports.http(1), ports.rpc(1));
     let new = ["--data-dir", data, "--id=1", "--http", &http, "--rpc", &rpc];
     printed(&["backup", "save", file, "--endpoints", node]);
-    printed(&[&["restore", file, "--old-cluster-stopped"][..], &new].concat());
+    printed(&[&["restore", file, "--drill=drill"][..], &new].concat());
     let _restored = Process::start(tenure(&["server"]).args(new).stderr(Stdio::null()));
     let listed: serde_json::Value =
         serde_json::from_str(&printed(&["backup", "inspect", file, "-o", "json"])).unwrap();
@@ -372,7 +372,7 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
     upgrade_with_a_step_back("lan");
 }
 
-/// Only with this profile do nodes hand requests back, and check whether they are cut off.
+/// Only with this profile do nodes hand requests back, and stop naming a silent leader.
 #[test]
 #[ignore = "needs an older build: run scripts/upgrade-test"]
 fn a_rolling_upgrade_in_wan_gives_no_wrong_answer() {

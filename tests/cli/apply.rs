@@ -288,7 +288,9 @@ fn entries_are_checked_against_each_other_without_a_cluster_or_secrets() {
         format!("[[credential]]\nid = 'a'\nrole = 'team:{scopes}'\nsecret_file = 'none'\n")
     };
     for (file, warning) in [
-        (manual("shop") + &team("shop,shop.*"), Some("To cover shop.*")),
+        (quota("shop") + &team("shop,shop.*"), Some("To cover shop.*")),
+        (manual("shop") + &team("shop,shop.*"), None),
+        (manual("shop") + &team("shop,shop/*"), Some("To cover shop/*")),
         (manual("shop") + &manual("shop.*") + &team("shop,shop.*"), None),
         (quota("mail/"), Some("To cover mail/*")),
         (quota("mail") + &quota("*") + &team("mail/*"), Some("To cover mail/*")),
@@ -303,4 +305,23 @@ fn entries_are_checked_against_each_other_without_a_cluster_or_secrets() {
         let strict = operator.command("apply teams.toml --check --strict").output().unwrap();
         assert_eq!(strict.status.success(), warning.is_none(), "{strict:?}");
     }
+}
+
+#[test]
+fn an_expired_secret_is_skipped_also_after_it_has_left_the_table() {
+    let cluster = Secured::of(1);
+    let operator = Operator::admin_of(&cluster);
+    let created = operator.json("credential create --role reader --expires 1s --out short");
+    let id = created["id"].as_str().unwrap();
+    let entry = format!("[[credential]]\nid = '{id}'\nrole = 'reader'\nsecret_file = 'short'");
+    operator.write("teams.toml", &entry);
+    let is_listed = || operator.json("credential list").to_string().contains(id);
+    eventually("the credential has expired", READY_WITHIN, || (!is_listed()).then_some(()));
+    for next in ["one", "two"] {
+        let applied = operator.json("apply teams.toml").to_string();
+        assert!(applied.contains("has expired") && !is_listed(), "{applied}");
+        operator.json(&format!("credential create --role reader --out {next}"));
+    }
+    operator.json(&format!("apply teams.toml --reinstate {id}"));
+    assert!(is_listed());
 }

@@ -16,15 +16,14 @@ use crate::status::pasted;
 struct Sites {
     running: BTreeMap<u16, Process>,
     flags: BTreeMap<u16, String>,
-    waits: bool,
     ports: Ports,
     folder: TempDir,
 }
 
 impl Sites {
-    fn new(waits: bool) -> Self {
+    fn new() -> Self {
         let (ports, folder) = (Ports::draw(), tempfile::tempdir().unwrap());
-        Self { running: BTreeMap::new(), flags: BTreeMap::new(), waits, ports, folder }
+        Self { running: BTreeMap::new(), flags: BTreeMap::new(), ports, folder }
     }
 
     fn command(&self, verb: &str, site: u16) -> Command {
@@ -35,7 +34,6 @@ impl Sites {
             .args(self.flags[&site].split(' '))
             .env("TENURE_REGION", ["eu", "eu", "us", "ap"][usize::from(site) - 1])
             .env("TENURE_DATA_DIR", self.folder.path().join(site.to_string()))
-            .env("TENURE_WAIT_FOR_VOTERS", self.waits.to_string())
             .env("TENURE_EXPECTED_PEERS", [1, 2, 3].map(|it| self.ports.rpc(it)).join(","));
         command
     }
@@ -112,8 +110,8 @@ impl Sites {
 }
 
 #[test]
-fn two_founders_that_wait_grant_nothing_until_their_split_is_undone() {
-    let mut sites = Sites::new(true);
+fn two_founders_grant_nothing_until_their_split_is_undone() {
+    let mut sites = Sites::new();
     sites.found(1);
     sites.found(2);
     for (site, other) in [(1, 2), (2, 1)] {
@@ -133,8 +131,8 @@ fn two_founders_that_wait_grant_nothing_until_their_split_is_undone() {
 }
 
 #[test]
-fn a_founder_that_was_installed_again_is_reported_by_both_clusters_and_keeps_serving() {
-    let mut sites = Sites::new(false);
+fn a_founder_that_was_installed_again_is_reported_by_both_clusters_and_grants_nothing() {
+    let mut sites = Sites::new();
     sites.found(1);
     (2..=3).for_each(|site| sites.join(site));
     sites.health(2, "3 of 3 voters");
@@ -147,24 +145,21 @@ fn a_founder_that_was_installed_again_is_reported_by_both_clusters_and_keeps_ser
     sites.reports_split(1, 2);
     sites.reports_split(2, 1);
     assert_eq!(acquire(&sites.ports.http(2), "paid").body()["outcome"], "replay");
-    assert_eq!(acquire(&first, "other").body()["outcome"], "acquired");
+    assert_eq!(acquire(&first, "paid").body()["code"], "overloaded");
 }
 
 #[test]
 fn a_founder_without_its_voters_is_degraded_from_its_first_moment() {
-    for waits in [true, false] {
-        let mut sites = Sites::new(waits);
-        sites.start(1, format!("--id=1 {}", sites.bootstrap_flag(1, 1)));
-        // The request of `cluster health`, which waits for a leader.
-        let first = sites.responds(1, "/v1/cluster?consistency=linearizable");
-        let finding = if waits { "grants no lease until" } else { "has 1 of the 3 voters" };
-        assert!(first.contains(finding), "{first}");
-    }
+    let mut sites = Sites::new();
+    sites.start(1, format!("--id=1 {}", sites.bootstrap_flag(1, 1)));
+    // The request of `cluster health`, which waits for a leader.
+    let first = sites.responds(1, "/v1/cluster?consistency=linearizable");
+    assert!(first.contains("grants no lease until"), "{first}");
 }
 
 #[test]
 fn a_split_is_reported_without_a_leader() {
-    let mut sites = Sites::new(false);
+    let mut sites = Sites::new();
     sites.found(1);
     (2..=3).for_each(|site| sites.join(site));
     sites.health(2, "3 of 3 voters");
@@ -178,33 +173,29 @@ fn a_split_is_reported_without_a_leader() {
 
 #[test]
 fn an_http_port_among_the_expected_peers_is_logged() {
-    let mut sites = Sites::new(false);
+    let mut sites = Sites::new();
     let (first, http) = (sites.bootstrap_flag(1, 1), sites.ports.http(1));
     sites.start(1, format!("--id=1 {first} --expected-peers={http}"));
     sites.logs(1, "an expected peer is not an RPC port of this cluster");
 }
 
 #[test]
-fn a_join_through_a_node_without_members_waits_a_while_and_then_says_so() {
-    let mut sites = Sites::new(false);
+fn a_joining_node_waits_until_its_member_has_started_and_has_a_cluster() {
+    let mut sites = Sites::new();
+    sites.join(3);
+    sites.logs(3, "waiting for the node at --join: cannot connect");
     let first = [1, 2].map(|id| sites.bootstrap_flag(id, id)).join(" ");
     sites.start(1, format!("--id=1 {first}"));
-    sites.responds(1, "/livez");
-    sites.join(3);
     sites.logs(3, "is not a member of a cluster yet");
-    assert_eq!(sites.running.remove(&3).unwrap().ends_within(READY_WITHIN).code(), Some(1));
     let unready = http::get(&sites.ports.http(1), "/readyz").unwrap().body;
     assert!(String::from_utf8_lossy(&unready).contains("has not joined a cluster yet"));
-
-    sites.restart(3);
-    sites.logs(3, "waiting for the node at --join");
     sites.start(2, format!("--id=2 {first}"));
     sites.responds(3, "/readyz");
 }
 
 #[test]
 fn health_names_the_commands_that_take_the_majority_from_one_region() {
-    let mut sites = Sites::new(false);
+    let mut sites = Sites::new();
     sites.found(1);
     (2..=3).for_each(|site| sites.join(site));
     sites.health(3, "3 of 3 voters");

@@ -46,7 +46,7 @@ fn a_command_that_waits_for_a_node_leaves_no_file() {
 fn an_interrupted_restore_leaves_no_directory() {
     let (cluster, dir) = (Cluster::of(1), tempfile::tempdir().unwrap());
     let backup = output(&["backup", "save", "-", "--endpoints", &cluster.node(1).http]).stdout;
-    let command = "restore - --data-dir new/data --id 1 --http a:1 --rpc a:2 --old-cluster-stopped";
+    let command = "restore - --data-dir new/data --id 1 --http a:1 --rpc a:2 --drill drill";
     for (bytes, made) in [(0, "new/data/LOCK"), (backup.len() - 1, "new/data/state")] {
         let mut process = start(command, dir.path());
         let mut input = process.0.stdin.take().unwrap();

@@ -1,4 +1,4 @@
-//! Nodes whose write-ahead log is deleted or rotated while they run.
+//! Nodes whose write-ahead log is deleted or rotated.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -104,6 +104,22 @@ fn an_idle_node_keeps_its_results_and_its_vote_through_two_losses_and_a_crash() 
     cluster.restart(1);
     cluster.wait_ready();
     assert_eq!(decided(&node, "paid").body()["outcome"], "replay");
+}
+
+#[test]
+fn a_node_whose_log_was_emptied_while_it_was_down_does_not_start() {
+    for accident in [rotate_and_compress, truncate] {
+        let (mut cluster, dir) = single();
+        store(&cluster.node(1).http, "paid");
+        let number = current_log(&dir).file_stem().unwrap().to_str().unwrap().parse::<u64>();
+        let mark = dir.join(format!("log/WRITTEN-{}", number.unwrap()));
+        eventually("the file is marked", READY_WITHIN, || mark.exists().then_some(()));
+        cluster.kill(1);
+        accident(&current_log(&dir));
+        let flags = Vec::from_iter(cluster.node(1).command[1..].iter().map(String::as_str));
+        let (code, _, said) = run(&flags);
+        assert!(code == 1 && said.contains(".log was emptied"), "{said}");
+    }
 }
 
 #[test]

@@ -57,9 +57,10 @@ fn restore_refuses_to_take_the_place_of_a_member_while_the_others_serve() {
         run(&[&["restore", text(&backup), "--old-cluster-stopped"][..], &own].concat());
     assert!(code == 2 && said.contains("tenure cluster replace 4"), "{code} {said}");
 
-    // A drill has other addresses, and production keeps running.
+    // At other addresses, it would run beside production.
     let free = Ports::draw();
-    assert_eq!(restore("drill", [&free.http(1), &free.rpc(1)], &[]).0, 0);
+    assert_eq!(restore("drill", [&free.http(1), &free.rpc(1)], &[]).0, 2);
+    assert_eq!(restore("drill", [&free.http(1), &free.rpc(1)], &["--drill=drill"]).0, 0);
 }
 
 /// Returns once the command says that it waits for a silent voter.
@@ -165,9 +166,10 @@ fn a_voter_that_demands_a_client_certificate_is_running_and_another_tls_failure_
 #[ignore = "needs root: scripts/test runs it"]
 fn roots_refused_restore_changes_the_owner_of_nothing() {
     const USER: u32 = 65534;
-    let (cluster, home) = (Cluster::of(1), tempfile::tempdir().unwrap());
+    let (mut cluster, home) = (Cluster::of(1), tempfile::tempdir().unwrap());
     let (backup, dir) = (home.path().join("backup"), home.path().join("service"));
     save(&cluster, &backup);
+    cluster.kill(1);
     let restore = |more: &[&str]| {
         run(&[&["restore", text(&backup)][..], &restore_flags(cluster.node(1), &dir), more]
             .concat())
@@ -279,26 +281,4 @@ fn the_status_never_shows_an_applied_index_above_the_committed_one() {
             assert!(index("applied_index") <= index("committed_index"), "{}", answer.body());
         }
     });
-}
-
-#[test]
-fn a_node_does_not_join_through_others_that_are_not_members_yet() {
-    let (cluster, home) = (Cluster::of(1), tempfile::tempdir().unwrap());
-    let mut status = http::get(&cluster.node(1).http, "/v1/cluster").unwrap().body();
-    status["members"] = Value::Array(Vec::new());
-    let body = status.to_string();
-    let head = format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}", body.len());
-    let newcomer = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = newcomer.local_addr().unwrap();
-    std::thread::spawn(move || {
-        let response = format!("{head}\r\n\r\n{body}");
-        for mut socket in newcomer.incoming().flatten() {
-            drop(socket.read(&mut [0; 4096]).and_then(|_| socket.write_all(response.as_bytes())));
-        }
-    });
-    let (free, join) = (Ports::draw(), format!("{address},{address}"));
-    let (http, rpc) = (free.http(1), free.rpc(1));
-    let own = ["--data-dir", text(home.path()), "--id", "2", "--http", &http, "--rpc", &rpc];
-    let (code, _, said) = run(&[&["server", "--join", &join][..], &own].concat());
-    assert!(code != 0 && said.contains("is not a member of a cluster yet"), "{code} {said}");
 }

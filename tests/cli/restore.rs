@@ -174,9 +174,17 @@ fn a_restored_cluster_is_safe_from_the_holders_of_the_lost_one() {
         assert_eq!(post(&first.http, "/v1/release", &release).status, 412, "{key} {old}");
     }
 
+    let job = |wait| {
+        let flags = ["run", "--endpoints", &first.http, "--scope", "cron", "--key", "day"];
+        tenure(&flags).args(["--wait", wait, "--", "echo", "ran"]).output().unwrap()
+    };
+    assert_eq!(job("1s").status.code(), Some(8), "the hold outlasts the wait");
+
     // The hold is known to those that join during it.
     let second = cluster.node(2).clone();
     let _second = join(&first, &second, &directory.path().join("new-2"));
+    let waited = job("1h");
+    assert_eq!(waited.stdout, b"ran\n", "{waited:?}");
     let taken = eventually("the hold ends", READY_WITHIN, || {
         Some(acquire(&second.http, "running")).filter(|answer| answer.status == 200)
     });

@@ -16,6 +16,7 @@ use tenure_jepsen::eventually;
 use tenure_jepsen::process::{self, Process, preload, tenure};
 use tokio::time::Instant;
 
+mod output;
 mod terminal;
 
 /// Time limit for each event that a test waits for.
@@ -300,7 +301,8 @@ fn the_crontab_line_of_the_manual_works() {
     let stdout = text(&first.stdout);
     assert_eq!(code(&first), 0, "{command}: {}", text(&first.stderr));
     assert!(stdout.starts_with("report@20") && stdout.ends_with(" --mail\n"), "{stdout}");
-    assert_eq!(cron(), first);
+    let second = cron();
+    assert_eq!((code(&second), &*second.stdout, &*second.stderr), (0, &[][..], &[][..]));
     assert_eq!(bench.runs(), 1);
 }
 
@@ -311,9 +313,13 @@ fn of_output_over_the_limit_the_beginning_and_the_end_are_kept() {
     let first = bench.output("k", &["--max-output", "1000"], script);
     assert_eq!((code(&first), first.stdout.len()), (0, 3_000_004));
     let second = bench.output("k", &[], script);
+    assert_eq!((code(&second), second.stdout.len()), (1, 0));
+    assert!(text(&second.stderr).contains("--quiet-replay"), "{second:?}");
+    assert_eq!(code(&bench.output("k", &["--quiet-replay"], script)), 0);
+    let stored = bench.tenure(&["output", "test", "k"]);
     let kept = [vec![0; 996], b"end\n".to_vec()].concat();
-    assert_eq!((code(&second), &second.stdout), (0, &kept));
-    let note = text(&second.stderr);
+    assert_eq!((code(&stored), &stored.stdout), (1, &kept));
+    let note = text(&stored.stderr);
     assert!(note.starts_with("\ntenure: 2999004 bytes of output are missing here"), "{note}");
     assert_eq!(bench.runs(), 1);
     let largest = (1024 * 1024 - 5).to_string();
@@ -752,7 +758,7 @@ fn the_command_gets_its_period_its_input_and_its_variables() {
     let bench = Bench::start();
     std::fs::write(bench.path("env"), "# note\r\n\r\nA=b = c\r\nTENURE_KEY=mine\r\n").unwrap();
     std::fs::write(bench.path("in"), "input ").unwrap();
-    let flags = ["--every", "24h", "--env-file", "env", "--stdin", "in"];
+    let flags = ["--every", "24h", "--time-zone", "UTC", "--env-file", "env", "--stdin", "in"];
     let output = bench.output("k", &flags, "cat; echo $A $TENURE_KEY");
     let stdout = text(&output.stdout);
     assert!(
@@ -775,7 +781,8 @@ fn a_day_is_that_of_its_time_zone() {
     assert!(west < east && west.len() == "k@2027-03-29\n".len(), "{}", text(&west));
     for wrong in [
         &["--time-zone=UTC"][..],
-        &["--every=24h", "--time-zone=UTC"],
+        &["--every=24h", "--time-zone=Europe/London"],
+        &["--every=1h", "--time-zone=Europe/London"],
         &["--every=day", "--time-zone=London"],
         &["--every=day", "--ttl=24h"],
         &["--every=daily"],
@@ -853,4 +860,57 @@ fn a_run_whose_output_exceeds_the_maximum_result_size_warns_and_is_not_repeated(
     assert!(text(&first.stderr).contains("--max-output"), "{}", text(&first.stderr));
     assert!(text(&second.stderr).contains("the limit of its scope is 4096"), "{second:?}");
     assert_eq!((code(&second), bench.runs()), (1, 1));
+}
+
+#[test]
+fn a_period_of_whole_days_needs_utc() {
+    let bench = Bench::start();
+    for (zone, flags, expected) in [
+        ("Europe/London", &["--every=24h"][..], 2),
+        ("Asia/Tokyo", &["--every=1d"], 2),
+        ("UTC", &["--every=1d"], 0),
+        ("Europe/London", &["--every=1d", "--time-zone=UTC"], 0),
+        ("Europe/London", &["--every=1h"], 0),
+    ] {
+        let output = bench.run("k", flags, "true").env("TZ", zone).output().unwrap();
+        assert_eq!(code(&output), expected, "{zone} {flags:?}: {output:?}");
+    }
+}
+
+#[test]
+fn a_placeholder_is_a_key_only_for_a_lock() {
+    let bench = Bench::start();
+    for (flags, expected) in [(&[][..], 2), (&["--every=day"], 2), (&["--lock-only"], 0)] {
+        assert_eq!(code(&bench.output("null", flags, "true")), expected, "{flags:?}");
+    }
+}
+
+#[test]
+fn a_failure_is_abandoned_if_the_command_checks_first() {
+    let bench = Bench::start();
+    let checks = "[ -n \"$TENURE_TOOK_OVER\" ]";
+    std::fs::write(bench.path("checks"), checks).unwrap();
+    std::fs::write(bench.path("plain"), "false").unwrap();
+    for (key, flags, command, is_abandoned) in [
+        ("inline", &[][..], &["sh", "-c", checks][..], true),
+        ("script", &[], &["sh", "checks"], true),
+        ("nested", &[], &["sh", "-c", "sh ./checks||exit 1"], true),
+        ("plain", &[], &["sh", "plain"], false),
+        ("chosen", &["--on-failure=release"], &["sh", "checks"], false),
+    ] {
+        assert_eq!(code(&bench.run_command(key, flags, command).output().unwrap()), 1);
+        assert_eq!(bench.is_abandoned(key), is_abandoned, "{key}");
+    }
+}
+
+#[test]
+fn a_parent_may_ignore_the_end_of_its_children() {
+    let bench = Bench::start();
+    let run = |key, script| {
+        let ignores = ["bash", "-c", "trap '' CHLD; exec \"$@\"", "bash"];
+        behind(&ignores, &bench.run(key, &[], script)).output().unwrap()
+    };
+    let failed = run("k", "exit 5");
+    assert_eq!((code(&failed), text(&failed.stderr)), (5, ""));
+    assert_eq!(code(&run("k", "true")), 0);
 }

@@ -6,6 +6,9 @@
 //! loopback, and the package's folders, which on machine N are both `node-N`. `tests/installed` runs the
 //! commands on real machines.
 
+mod bodies;
+mod creation;
+mod restores;
 mod standby;
 
 use std::fs::{self, File, OpenOptions};
@@ -179,7 +182,7 @@ impl Machines {
 
     /// Starts the manual's example cluster.
     fn start(&self) {
-        self.run(&format!("{}\n", example_cluster()[0]));
+        self.run(&example_cluster()[..2].concat());
         self.wait_for_leader();
     }
 
@@ -220,7 +223,7 @@ fn blocks(document: &str, heading: &str) -> Vec<String> {
 fn three_commands_make_a_secured_cluster_and_outside_witnesses_agree() {
     let machines = Machines::new();
     machines.start();
-    let printed = machines.run(&example_cluster()[1]);
+    let printed = machines.run(&format!("{}{}", access(), example_cluster()[2]));
     assert!(printed.contains("leader") && printed.contains("acquired"), "{printed}");
 
     // Without a credential only the probes answer.
@@ -453,6 +456,7 @@ fn a_restore_does_not_revive_a_leaked_admin_secret() {
     assert_eq!(["current", "cluster/admin.credential"].map(status), [200, 401]);
     assert!(said.contains("`tenure admin-credential`") && !said.contains("tnr_"), "{said}");
 
+    machines.run("ssh 10.0.0.1 systemctl stop tenure");
     let said = machines.run(&format!("{restore} --data-dir other --revoke admin"));
     assert!(said.contains("tnr_"), "without the backup's admin, there is a new one: {said}");
 }
@@ -584,7 +588,7 @@ fn with_own_ca() -> Machines {
     let example = &example_cluster()[0];
     let (init, start) = example.split_at(example.find("for n in").unwrap());
     let sign = blocks(&page, "### With OpenSSL").concat();
-    machines.run(&format!("{init}{OWN_CA}{sign}{VERIFY}{start}"));
+    machines.run(&format!("{init}{OWN_CA}{sign}{VERIFY}{start}{}", example_cluster()[1]));
     machines.wait_for_leader();
     machines.run(&format!("{}tenure cluster status", access()));
     machines

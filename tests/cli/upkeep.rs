@@ -15,6 +15,7 @@ use tenure_client::{Client, Leased, blocking};
 use tenure_jepsen::cluster::{Cluster, READY_WITHIN};
 use tenure_jepsen::process::{output, tenure};
 use tenure_jepsen::{eventually, http};
+use tenure_state_machine::policy::NEVER_MS;
 use tenure_state_machine::{ClusterVersion, Versions};
 
 /// The exit code of a command, and the JSON that it prints.
@@ -165,6 +166,56 @@ fn a_quota_stays_exact_over_a_snapshot_a_kill_and_an_upgrade() {
     assert_eq!((code, &problem["used"]), (8, &json!(3)), "{problem}");
     assert_eq!(cluster.differing_states(), [""; 0]);
     cluster.assert_sound();
+}
+
+#[test]
+fn a_manual_name_covers_its_service_once_finalize_has_listed_it() {
+    let mut cluster = Cluster::steady();
+    let new: Vec<Vec<String>> = cluster.nodes().iter().map(|node| node.command.clone()).collect();
+    restart_all(&mut cluster, true, |_| "--pretend-version=10".to_owned());
+    let succeeds = |cluster: &Cluster, line: &str| {
+        eventually(line, READY_WITHIN, || Some(run(cluster, line)).filter(|it| it.0 == 0)).1
+    };
+    for scopes in ["shop", "mail", "mail.*"] {
+        succeeds(&cluster, &format!("lease policy {scopes} manual"));
+    }
+    let [ada, bob] = ["a", "b"].map(|digit| format!("shop.{}", digit.repeat(64)));
+    let is_manual = |cluster: &Cluster, scope: &str, key: &str| {
+        succeeds(cluster, &format!("acquire {scope} {key}"))["ttl_until_ms"] == NEVER_MS
+    };
+    assert!(!is_manual(&cluster, &ada, "before"));
+    let restart = |cluster: &mut Cluster| {
+        for (id, command) in (1..).zip(&new) {
+            cluster.kill(id);
+            cluster.set_command(id, command.clone());
+            cluster.restart(id);
+            cluster.wait_ready();
+        }
+    };
+    restart(&mut cluster);
+    assert!(!is_manual(&cluster, &ada, "upgraded"));
+    let set = output(&["lease", "policy", "shop", "manual", "--endpoints", &cluster.endpoints()]);
+    assert!(String::from_utf8_lossy(&set.stderr).contains("covers only the scope"), "{set:?}");
+
+    let finalize = |cluster: &Cluster| {
+        eventually("finalize", READY_WITHIN, || {
+            let ended =
+                tenure(&["cluster", "finalize", "--endpoints", &cluster.endpoints()]).output();
+            ended
+                .ok()
+                .filter(|it| it.status.success())
+                .map(|it| String::from_utf8(it.stderr).unwrap())
+        })
+    };
+    let said = finalize(&cluster);
+    assert!(said.contains("\"shop\" now also covers") && !said.contains("mail"), "{said}");
+    assert_eq!(finalize(&cluster), "");
+    succeeds(&cluster, "lease policy mail.* auto");
+    succeeds(&cluster, "lease policy mail auto");
+    succeeds(&cluster, &format!("lease policy {bob} auto"));
+    assert_eq!(cluster.differing_states(), [""; 0], "each node takes a snapshot for this");
+    restart(&mut cluster);
+    assert_eq!([&ada, &bob].map(|scope| is_manual(&cluster, scope, "after")), [true, false]);
 }
 
 #[test]

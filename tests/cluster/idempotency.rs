@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
-use axum::middleware::{Next, from_fn};
+use axum::middleware::{Next, from_fn, map_request};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, post};
 use axum::{Extension, Router};
@@ -25,8 +25,8 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tenure_client::{Client, LeaseHandle, Leased, ManualBootTime, Payload};
-use tenure_idempotency::{IdempotencyBuilder, IdempotencyLayer};
+use tenure_client::{Client, Event, LeaseHandle, Leased, ManualBootTime, Observer, Payload};
+use tenure_idempotency::{ANONYMOUS, IdempotencyBuilder, IdempotencyLayer};
 use tenure_tests::{Answered, Cluster, End, Http, LIMIT, Options, eventually, steady, within};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -114,11 +114,14 @@ impl Service {
         set: impl FnOnce(IdempotencyBuilder) -> IdempotencyBuilder,
     ) -> Self {
         let account = |parts: &Parts| {
+            if parts.headers.contains_key("x-anonymous") {
+                return Some(ANONYMOUS.into());
+            }
             let account = parts.headers.get("x-account")?.to_str().ok()?;
             Some(account.to_owned())
         };
         let layer = set(IdempotencyLayer::builder(client, "payments", account)).build().unwrap();
-        Self::start_behind(layer.clone(), router.layer(layer)).await
+        Self::start_behind(layer.clone(), router.layer(layer).layer(map_request(own_host))).await
     }
 
     async fn start_behind(layer: IdempotencyLayer, router: Router) -> Self {
@@ -150,6 +153,15 @@ impl Service {
     async fn until_replayed(&self, body: &str) -> Answered {
         eventually("it is replayed", async || Some(self.post(body).await).filter(is_replayed)).await
     }
+}
+
+/// The test's client sends its address as `Host`, before the one that a test has set.
+async fn own_host(mut request: Request) -> Request {
+    let last = request.headers().get_all("host").iter().next_back().cloned();
+    if let Some(last) = last {
+        request.headers_mut().insert("host", last);
+    }
+    request
 }
 
 fn is_replayed(answered: &Answered) -> bool {
@@ -541,9 +553,8 @@ async fn a_handler_has_its_token_and_a_foreign_record_is_no_response() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_layer_answers_as_the_table_for_all_languages_says() {
     let table: Value = serde_json::from_str(TABLE).unwrap();
-    let cluster = steady(Options::default()).await;
     for case in table["cases"].as_array().unwrap() {
-        let name = case["name"].as_str().unwrap();
+        let cluster = Cluster::start(1).await;
         // What the handler answers next. Without that it must not run.
         let next = Arc::new(Mutex::new(None));
         let handled = Arc::clone(&next);
@@ -555,7 +566,7 @@ async fn the_layer_answers_as_the_table_for_all_languages_says() {
             Service::start_with(cluster.client(), router, |builder| set(builder, case)).await;
         for step in case["steps"].as_array().unwrap() {
             *next.lock() = step.get("handler").cloned();
-            let answered = ask_as(&service, name, &step["request"]).await;
+            let answered = ask_as(&service, &step["request"]).await;
             check_answer(&answered, &step["answer"]);
             assert!(next.lock().is_none(), "it must run: {step}");
         }
@@ -569,6 +580,12 @@ fn set(mut builder: IdempotencyBuilder, case: &Value) -> IdempotencyBuilder {
         builder = match name.as_str() {
             "strict" => builder.strict(),
             "optional" => builder.optional(),
+            "allow_anonymous" => builder.allow_anonymous(),
+            "any_host" => builder.any_host(),
+            "unstored_headers" => {
+                let names = value.as_array().unwrap().iter();
+                builder.unstored_headers(names.map(|name| name.as_str().unwrap().parse().unwrap()))
+            }
             "request_limit" => builder.request_limit(limit()),
             "response_limit" => builder.response_limit(limit()),
             other => panic!("{other} is no setting"),
@@ -599,21 +616,19 @@ fn body_of(answer: &Value) -> Vec<u8> {
     }
 }
 
-/// Sends a request of the table. Each case has accounts of its own.
-async fn ask_as(service: &Service, case: &str, request: &Value) -> Answered {
+/// Sends a request of the table.
+async fn ask_as(service: &Service, request: &Value) -> Answered {
     let text =
         |name: &str, default: &'static str| request[name].as_str().unwrap_or(default).to_owned();
     let keys: Vec<&str> = request.get("keys").map_or(vec!["\"k\""], |keys| {
         keys.as_array().unwrap().iter().map(|key| key.as_str().unwrap()).collect()
     });
-    let mut account = text("account", "ada");
-    if !account.is_empty() {
-        account = format!("{case} {account}");
-    }
+    let account = text("account", "ada");
     let mut headers: Vec<_> = keys.into_iter().map(|key| ("idempotency-key", key)).collect();
     if request.get("account") != Some(&Value::Null) {
         headers.push(("x-account", &account));
     }
+    headers.extend(request.get("anonymous").map(|_| ("x-anonymous", "true")));
     headers.extend(fields(request));
     let (method, path) = (text("method", "POST").parse().unwrap(), text("path", "/payments"));
     service.http.ask(method, &path, &headers, text("body", "500")).await.unwrap()
@@ -621,6 +636,9 @@ async fn ask_as(service: &Service, case: &str, request: &Value) -> Answered {
 
 #[track_caller]
 fn check_answer(answered: &Answered, expected: &Value) {
+    for (name, value) in fields(expected) {
+        assert_eq!(answered.headers[name], value, "{answered:?}");
+    }
     if let Some(members) = expected["problem"].as_object() {
         let code = members["code"].as_str().unwrap();
         let status = u16::try_from(members["status"].as_u64().unwrap()).unwrap();
@@ -633,9 +651,6 @@ fn check_answer(answered: &Answered, expected: &Value) {
     assert_eq!(u64::from(answered.status), expected["status"], "{answered:?}");
     assert_eq!(answered.text, String::from_utf8_lossy(&body_of(expected)));
     assert_eq!(is_replayed(answered), expected["replayed"]);
-    for (name, value) in fields(expected) {
-        assert_eq!(answered.headers[name], value, "{answered:?}");
-    }
     for name in expected["without"].as_array().into_iter().flatten() {
         assert!(!answered.headers.contains_key(name.as_str().unwrap()), "{answered:?}");
     }
@@ -714,4 +729,71 @@ async fn a_request_with_the_other_trailing_slash_is_a_duplicate() {
     assert_eq!((replay.status, is_replayed(&replay)), (201, true));
     problem(&slashed("600").await, 422, "key_reused", "refused");
     assert_eq!(handler.begun(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_that_follows_a_busy_key_inside_the_handler_is_not_stored() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let pay = move |key: String| async move {
+        match client.once("stock", &key).run(async |_| Ok::<_, Infallible>(())).await {
+            Ok(_) => StatusCode::PAYMENT_REQUIRED,
+            Err(_) => StatusCode::CONFLICT,
+        }
+    };
+    let router = Router::new().route("/payments", post(pay));
+    let service = Service::start(cluster.client(), router).await;
+    let busy = cluster.client().lease("stock", "1").acquire().await.unwrap();
+    let Leased::Held(busy) = busy else { panic!("{busy:?}") };
+    assert_eq!(service.post("1").await.status, 409);
+    busy.release().await.unwrap();
+    for replayed in [false, true] {
+        let declined = service.post("1").await;
+        assert_eq!((declined.status, is_replayed(&declined)), (402, replayed));
+    }
+}
+
+/// The events of a client, each with its route.
+#[derive(Debug, Clone, Default)]
+struct RouteEvents(Arc<Mutex<Vec<(String, Event)>>>);
+
+impl Observer for RouteEvents {
+    fn happened(&self, scope: &str, event: Event) {
+        self.happened_on_route(scope, "", event);
+    }
+
+    fn happened_on_route(&self, _: &str, route: &str, event: Event) {
+        self.0.lock().push((route.to_owned(), event));
+    }
+}
+
+#[tokio::test]
+async fn the_holder_and_the_events_have_the_routes_template_but_never_its_path() {
+    let cluster = steady(Options::default()).await;
+    let events = RouteEvents::default();
+    let endpoints = [cluster.address(cluster.leader().await).rpc];
+    let builder = Client::builder().endpoints(endpoints).holder("web-1").observer(events.clone());
+    let client = builder.build().unwrap();
+    let asking = client.clone();
+    let holder = move |Extension(lease): Extension<LeaseHandle>| async move {
+        let consistency = tenure_api::frame::Consistency::Linearizable;
+        let (view, _) = asking.get(lease.name(), consistency).await.unwrap();
+        assert_ne!(lease.idempotency_key(""), lease.idempotency_key("refund"));
+        view.unwrap().holder.as_str().to_owned()
+    };
+    let carts = Router::new().route("/{id}/pay", post(holder.clone()));
+    let service =
+        Service::start(client, Router::new().nest("/carts", carts).fallback(holder)).await;
+    for (key, path, expected) in [
+        ("a", "/carts/secret/pay", "web-1 | POST /carts/{id}/pay 0123abcd"),
+        ("a", "/carts/secret/pay", "web-1 | POST /carts/{id}/pay 0123abcd"),
+        ("b", "/secret", "web-1 | POST 0123abcd"),
+    ] {
+        let headers = [("idempotency-key", key), ADA, ("x-request-id", "0123abcd")];
+        let answer = service.http.ask(Method::POST, path, &headers, String::new()).await;
+        assert_eq!(answer.unwrap().text, expected);
+    }
+    let route = "/carts/{id}/pay";
+    let expected = [(route, Event::Ran), (route, Event::Replayed), ("", Event::Ran)];
+    assert_eq!(*events.0.lock(), expected.map(|(route, event)| (route.to_owned(), event)));
 }

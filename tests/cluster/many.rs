@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tenure_client::Done;
-use tenure_state_machine::limits::BODY_BYTES;
+use tenure_client::{Done, LeaseError, OnceError, portable_fingerprint};
+use tenure_state_machine::limits::{BATCH_COMMANDS, BODY_BYTES};
 use tenure_tests::Cluster;
 use tokio::sync::Barrier;
 
@@ -40,4 +40,48 @@ async fn items_run_side_by_side_and_their_large_results_are_replayed() {
             );
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_item_starts_after_one_that_is_not_done_unless_they_are_independent() {
+    const ITEMS: usize = 2 * BATCH_COMMANDS;
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let items = |scope| client.once_many(scope, 0..ITEMS, |id| *id);
+    let second_fails = async |id, _| if id == 1 { Err(()) } else { Ok(false) };
+
+    let first = items("ordered").run(second_fails).await;
+    assert_eq!(first.commit, 1);
+    for item in &first.items[2..] {
+        let Err(error @ OnceError::Lease(LeaseError::InProgress { .. })) = item else {
+            panic!("{item:?}")
+        };
+        assert!(!error.is_expired());
+    }
+    let again = items("ordered").run(async |_, lease| Ok::<_, ()>(lease.may_have_run())).await;
+    assert!(again.items[1..].iter().all(|item| matches!(item, Ok(Done::Ran(false)))));
+
+    for many in [items("independent").independent(), items("concurrent").concurrency(2)] {
+        let outcomes = many.run(second_fails).await;
+        assert_eq!(outcomes.items.iter().filter(|item| item.is_ok()).count(), ITEMS - 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_item_stops_a_batch_and_an_item_that_can_never_run_does_not() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let print = |text: &&str| portable_fingerprint(text).unwrap();
+    let reused = client.once("test", "reused").fingerprint(print(&"other"));
+    reused.run(async |_| Ok::<_, ()>(())).await.unwrap();
+    let _busy = client.lease("test", "busy").acquire().await.unwrap();
+    let many = client.once_many("test", ["reused", "null", "a", "busy", "b"], |key| *key);
+    let mut started = Vec::new();
+    let start = |key, _| {
+        started.push(key);
+        std::future::ready(Ok::<_, ()>(()))
+    };
+    let outcomes = many.fingerprint(print).run(start).await;
+    assert_eq!(started, ["a"], "{outcomes:?}");
+    assert!(matches!(outcomes.items[1], Err(OnceError::Lease(LeaseError::Invalid(_)))));
 }

@@ -814,10 +814,11 @@ async fn a_voter_that_is_half_removed_does_not_count_for_a_removal_or_a_transfer
 async fn refused_for_now(cluster: &Cluster, change: Change, why: &str) {
     let leader = cluster.leader().await;
     let refused = cluster.caller(leader).await.change(change.clone()).await;
-    let Err(NoAnswer::Refused(Refusal::Overloaded { reason, .. })) = &refused else {
+    let Err(NoAnswer::Refused(refusal @ Refusal::Overloaded { reason, .. })) = &refused else {
         panic!("{change:?}: {refused:?}");
     };
     assert!(reason.contains(why), "{reason}");
+    assert!(!refusal.to_string().contains("overloaded"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,8 @@ use serde_json::json;
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Change, Reply};
 use tenure_network::StartError;
-use tenure_state_machine::{Answer, Command};
+use tenure_state_machine::restore::Hold;
+use tenure_state_machine::{Acquire, Answer, Command, Name};
 use tenure_storage::backup::{Begin, Reader, restore};
 use tenure_storage::{Disk, Member};
 use tenure_tests::{
@@ -36,6 +37,10 @@ async fn saved(cluster: &Cluster, id: u64) -> Vec<u8> {
 
 /// Stops all nodes, and begins a new cluster with node 1 from a backup.
 async fn begin_again(cluster: &mut Cluster, file: &[u8]) {
+    begin_with_hold(cluster, file, Hold::Exactly(HOLD_MS)).await;
+}
+
+async fn begin_with_hold(cluster: &mut Cluster, file: &[u8], hold: Hold) {
     for id in cluster.ids() {
         cluster.crash(id).await;
     }
@@ -46,10 +51,12 @@ async fn begin_again(cluster: &mut Cluster, file: &[u8]) {
         member: Member { http: address.http, rpc: address.rpc },
         unix_ms: 0,
         token_floor: 0,
-        hold_ms: HOLD_MS,
+        hold,
         random: 7,
         secret: 8,
         access: Vec::new(),
+        cluster_id: None,
+        date_of: |_| None,
     };
     let backup = Reader::new(Cursor::new(file)).unwrap();
     restore(&Disk::simulated(cluster.disk(1)), Path::new("node"), backup, &begin).unwrap();
@@ -90,6 +97,39 @@ async fn whichever_node_leads_a_restored_cluster_grants_nothing_until_the_hold_e
     assert!(matches!(replay.answer, Answer::Replay(_)), "{replay:?}");
     cluster.clocks.advance(Duration::from_millis(HOLD_MS));
     assert!(!is_held(&caller, "new").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn whichever_node_leads_holds_only_the_scope_of_a_long_lease_for_longer() {
+    let mut cluster = steady(Options::default().with_manual_clocks()).await;
+    let lock = |scope, key| json!({ "scope": scope, "key": key, "lease_ms": 10 * HOLD_MS });
+    let http = cluster.http(cluster.leader().await);
+    assert_eq!(http.post("/v1/acquire", lock("slow", "held")).await.unwrap().status, 200);
+    cluster.settled().await;
+    let file = saved(&cluster, 1).await;
+    begin_with_hold(&mut cluster, &file, Hold::AtLeast(HOLD_MS)).await;
+    cluster.wipe(2);
+    cluster.join(2).await.unwrap();
+    cluster.change(Change::Promote { id: 2, now: false }).await;
+    cluster.transfer(2).await;
+    cluster.clocks.advance(Duration::from_millis(HOLD_MS));
+
+    let http = cluster.http(2);
+    let post = async |path, body| http.post(path, body).await.unwrap().json();
+    assert_eq!(post("/v1/acquire", lock("slow", "new")).await["code"], "restoring");
+    let names = ["fast", "slow"].map(|scope| json!({ "scope": scope, "key": "both" }));
+    assert_eq!(post("/v1/acquire_all", json!({ "names": names })).await["code"], "restoring");
+    let commands = ["slow", "fast"].map(|scope| {
+        let name = Name::new(scope, "batched").unwrap();
+        Command::Acquire(Acquire { name, ..acquire("any") })
+    });
+    let batch = cluster.leader_caller().await.ask(Ask::Batch(commands.to_vec())).await;
+    let Ok(Reply::Batch(results)) = batch else { panic!("{batch:?}") };
+    assert!(matches!(results[..], [Err(Refusal::Restoring { .. }), Ok(_)]), "{results:?}");
+    assert!(http.get("/v1/cluster").await.unwrap().text.contains("no lease in the scope"));
+
+    cluster.clocks.advance(Duration::from_millis(9 * HOLD_MS));
+    assert_eq!(post("/v1/acquire", lock("slow", "new")).await["outcome"], "acquired");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -176,7 +216,7 @@ async fn a_deposed_leader_passes_nothing_for_current() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_secured_survivor_gives_a_stale_backup_to_an_admin_only() {
+async fn a_secured_survivor_gives_a_stale_backup_to_no_credential() {
     let options = Options { secured: true, ..Options::default() };
     let options = options.with(|config| config.request_timeout = Duration::from_secs(1));
     let mut cluster = steady(options).await;
@@ -194,13 +234,15 @@ async fn a_secured_survivor_gives_a_stale_backup_to_an_admin_only() {
         http.get(&format!("/v1/backup{query}")).await.unwrap().status
     };
     let stale = "?consistency=stale";
-    let answers = tokio::join!(
+    let (confirmed, as_admin, as_operator, anonymous) = tokio::join!(
         status(Some(FIRST_ADMIN), ""),
         status(Some(FIRST_ADMIN), stale),
         status(Some(operator.as_str()), stale),
         status(None, stale),
     );
-    assert_eq!(answers, (503, 200, 403, 401));
+    assert_eq!([confirmed, as_admin, as_operator], [503; 3]);
+    // A survivor that still leads knows at once that a credential is needed.
+    assert!([401, 503].contains(&anonymous), "{anonymous}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,6 +35,25 @@ def test_a_request_without_a_principal_passes_through_only_on_request(start, ups
     assert proxy.post(key=None, headers=ada).code == "key_missing"
 
 
+def test_credentials_without_a_principal_pass_only_without_a_key(start, upstream):
+    proxy, token = (
+        start("--principal-header=x-user", "--allow-anonymous"),
+        {"authorization": "DPoP a"},
+    )
+    refused = proxy.post(headers=token)
+    assert (refused.code, refused.headers["www-authenticate"]) == ("unauthenticated", "DPoP")
+    assert not upstream.seen
+    assert proxy.post(key=None, headers=token).status == 200
+
+
+def test_a_placeholder_is_neither_a_principal_nor_anonymous(start, upstream):
+    proxy = start("--principal-header=x-user", "--allow-anonymous", "--separate-by=Host")
+    for user in ("undefined", "0"):
+        assert proxy.post(headers={"x-user": user}).code == "no_principal"
+    assert proxy.post(key="null", headers={"x-user": "ada"}).code == "key_malformed"
+    assert not upstream.seen
+
+
 def test_a_repeated_principal_is_not_anonymous(start, upstream):
     proxy = start("--principal-header=x-user", "--allow-anonymous")
     head = b"POST /pay HTTP/1.1\r\nhost: a\r\nidempotency-key: k\r\nx-user: a\r\nx-user: b\r\n\r\n"
@@ -48,6 +67,8 @@ def test_the_service_responds_to_an_expired_token_itself(start, upstream, auth):
     for status in (401, 403, 200):
         auth.handler = responding(status, b"from auth")
         assert proxy.post().body == b"refresh your token"
+        answer = proxy.post(headers={"authorization": "Bearer expired"})
+        assert (answer.status, answer.body == b"refresh your token") == (401, status != 200)
 
 
 def test_a_failed_authentication_never_passes_through(start, upstream, auth):

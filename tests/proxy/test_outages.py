@@ -1,4 +1,4 @@
-"""A cluster outage that is longer than the lease, while the upstream works."""
+"""The upstream works for longer than the timeout, or through an outage longer than the lease."""
 
 import json
 import os
@@ -76,14 +76,14 @@ def until_heartbeats_fail(proxy, first):
     wait_for(lambda: GIVEN_UP in proxy.log.read_text() or first.done())
 
 
-def test_by_default_the_request_ends_before_its_lease(start, upstream, node, finish):
-    proxy = start(*FLAGS, endpoints=[node.rpc])
+def test_on_request_the_proxy_gives_up_before_the_lease_ends(start, upstream, node, finish):
+    proxy = start(*FLAGS, "--survive-outage=false", endpoints=[node.rpc])
     with running(proxy, upstream) as first, node.frozen():
         assert first.result().code == "lease_lost"
 
 
 def test_a_response_that_arrives_in_the_outage_is_stored(start, upstream, node, finish):
-    proxy = start(*FLAGS, "--survive-outage", "--deadline=1s", endpoints=[node.rpc])
+    proxy = start(*FLAGS, "--deadline=1s", endpoints=[node.rpc])
     with running(proxy, upstream) as first, node.frozen():
         until_heartbeats_fail(proxy, first)
         finish.set()
@@ -119,6 +119,44 @@ def test_a_refused_token_still_ends_the_request(start, upstream, node, finish):
 
 
 def test_the_timeout_still_ends_the_request(start, upstream, node, finish):
-    proxy = start(*FLAGS, "--survive-outage", "--timeout=5s", endpoints=[node.rpc])
+    proxy = start(*FLAGS, "--timeout=5s", endpoints=[node.rpc])
     with running(proxy, upstream) as first, node.frozen():
         assert first.result().code == "upstream_timeout"
+
+
+@pytest.mark.parametrize("early", [0, 20, -2])
+def test_a_late_response_is_stored(start, upstream, node, finish, early):
+    whole = b"HTTP/1.1 201 Created\r\ncontent-length: 4\r\n\r\npaid"
+
+    def late(exchange):
+        exchange.wfile.write(whole[:early])
+        finish.wait(PATIENCE)
+        exchange.wfile.write(whole[early:])
+
+    upstream.handler = late
+    proxy = start("--single-tenant", "--lease=1s", "--timeout=2s", endpoints=[node.rpc])
+    assert proxy.post().code == "upstream_timeout"
+    before_ms = node.lease_until_ms(upstream.seen[0])
+    wait_for(lambda: node.lease_until_ms(upstream.seen[0]) > before_ms + 1000)
+    assert proxy.post().code == "in_progress"
+    finish.set()
+    wait_for(lambda: proxy.post().replayed)
+    assert (proxy.post().body, len(upstream.seen)) == (b"paid", 1)
+
+
+@pytest.mark.usefixtures("finish")
+def test_a_request_that_hangs_is_given_up_after_ten_timeouts(start, upstream):
+    proxy = start("--single-tenant", "--lease=1s", "--timeout=200ms")
+    wait_for(lambda: proxy.post() and len(upstream.seen) == 2)
+    assert upstream.seen[1].headers["tenure-took-over"] == "true"
+    wait_for(lambda: "after 10 timeouts" in proxy.log.read_text())
+
+
+def test_the_timeout_does_not_limit_the_wait_of_a_duplicate(start, upstream, finish):
+    proxy = start("--single-tenant", "--timeout=2s", "--wait=20s")
+    with running(proxy, upstream) as first, ThreadPoolExecutor() as pool:
+        duplicate = pool.submit(proxy.post)
+        # Both of these timeouts end after the one that the duplicate would have had.
+        assert first.result().code == proxy.post(key="later").code == "upstream_timeout"
+        finish.set()
+        assert duplicate.result().replayed

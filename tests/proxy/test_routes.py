@@ -1,11 +1,13 @@
 """The settings of a route, and which answers it stores."""
 
 import json
+import socket
 import threading
 
 import pytest
 
 from harness.waiting import wait_for
+from rig import ask
 
 PROBLEM = {"content-type": "application/problem+json; charset=utf-8"}
 IN_PROGRESS = json.dumps({"type": "urn:tenure:problem:in_progress", "retryable": True}).encode()
@@ -73,6 +75,25 @@ def test_virtual_hosts_can_have_separate_keys(start):
     assert proxy.post(headers={"x-user": ""}).code == "no_principal"
 
 
+def test_a_response_is_replayed_only_under_its_host_name(start, upstream):
+    proxy, [first, other] = start("--single-tenant"), ({"host": host} for host in "ab")
+    assert proxy.post(headers=first).status == 200
+    assert proxy.post(headers=other).code == "ran_elsewhere"
+    wait_for(lambda: "set any_host" in proxy.log.read_text())
+    replay = start("--single-tenant", "--any-host").post(headers=other)
+    assert (replay.replayed, replay.headers["tenure-host"], len(upstream.seen)) == (True, None, 1)
+
+
+@pytest.mark.parametrize("prefix", ["login", "shop.example/login"])
+def test_a_location_needs_no_scheme_and_no_first_slash(start, upstream, prefix):
+    proxy = start("--single-tenant", f"--unstored-locations={prefix}")
+    upstream.handler = lambda it: it.answer(
+        302, b"", [("location", f"https://shop.example{it.path}")]
+    )
+    for path, is_stored in [("/login", False), ("/orders/login", True)]:
+        assert [proxy.post(path, path).replayed for _ in "ab"] == [False, is_stored]
+
+
 def test_a_browser_can_read_a_refusal(start):
     proxy, page = start("--single-tenant"), {"origin": "https://app.example"}
     assert "access-control-allow-origin" not in proxy.post(headers=page).headers
@@ -104,3 +125,20 @@ def test_a_large_response_is_done_only_at_its_end(start, upstream, stays):
             assert proxy.post(body=b"").code == "response_not_kept"
     goes_on.set()
     wait_for(lambda: proxy.post(body=b"").code == "response_not_kept")
+
+
+def test_a_running_request_names_its_route_in_the_holder(start, cluster, upstream, tmp_path):
+    (tmp_path / "proxy.toml").write_text(ROUTES)
+    proxy = start("--config", tmp_path / "proxy.toml")
+    holders = []
+
+    def list_holders(exchange):
+        listed = ask(cluster.endpoints[0], "GET", "/v1/records?state=in_progress")
+        records = json.loads(listed.body)["records"]
+        holders.extend(record["holder"] for record in records if record["key"] == "named")
+        exchange.answer()
+
+    upstream.handler = list_holders
+    proxy.post("/orders/secret/pay", headers={"X-Request-Key": "named", "X-Request-Id": "0123abcd"})
+    process = f"{socket.gethostname()}:{proxy.process.pid}"
+    assert holders == [process + " | POST /orders/{id}/pay 0123abcd"]

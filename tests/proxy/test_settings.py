@@ -32,6 +32,17 @@ WRONG = {
     "--single-tenant --path pay": "--path",
     "--single-tenant --path /pay/*": "wildcards",
     "--single-tenant --path /pay/{id": "--path",
+    "--single-tenant --path /orders/<int:order>/pay": 'write "/orders/{order}/pay"',
+    "--single-tenant --path /carts/[id]": 'write "/carts/{id}"',
+    r"--single-tenant --path /items/(\d+)/buy$": 'write "/items/{id}/buy"',
+    "--single-tenant --path /users/%s": 'write "/users/{id}"',
+    "--single-tenant --path /a,/b": "a [[route]] for each",
+    "--single-tenant --optional --key-header HTTP_X_KEY": 'write "x-key"',
+    "--single-tenant --separate-by Tenure-Token": "is removed",
+    "--single-tenant --unstored-locations /{lang}/login": "is matched literally",
+    "--webhook hmac --secret-file secret --signature-header X-Shopify-Hmac-Sha256 --key-json /id": (
+        "set webhook to shopify"
+    ),
     "--single-tenant --unstored-statuses 42": "--unstored-statuses",
     "--single-tenant --unstored-locations /login*": "--unstored-locations",
     "--single-tenant --separate-by Cookie": "--separate-by",
@@ -85,20 +96,13 @@ def test_a_wrong_setting_is_named(tmp_path, flags, named):
 
 
 SUSPICIOUS = {
-    "path = '/orders/<int:order>/pay'": 'write "/orders/{order}/pay"',
-    "path = '/carts/[id]'": 'write "/carts/{id}"',
-    r"path = '/items/(\d+)/buy$'": 'write "/items/{id}/buy"',
-    "path = '/users/%s'": 'write "/users/{id}"',
-    "path = '/a,/b'": "a [[route]] for each",
+    "path = '/orders/$order/pay'": 'write "/orders/{order}/pay"',
     "path = '/c'\nkey_header = 'HTTP_X_KEY'": 'write "x-key"',
-    "path = '/d'\nseparate_by = 'Tenure-Token'": "is removed",
-    "path = '/e'\nunstored_locations = 'shop.example/login'": 'write "/login"',
-    "path = '/f'\nunstored_locations = '/{lang}/login'": "is matched literally",
     "path = '/g'\nmax_body = 10": "is 10 bytes",
 }
 
 
-def test_a_setting_that_cannot_match_gets_a_warning(start, tmp_path):
+def test_a_doubtful_setting_gets_a_warning(start, tmp_path):
     routes = {f"single_tenant = true\n{setting}": hint for setting, hint in SUSPICIOUS.items()}
     signed = "secret_file = 'secret'\nwebhook = "
     routes |= {
@@ -107,7 +111,7 @@ def test_a_setting_that_cannot_match_gets_a_warning(start, tmp_path):
         f"path = '/i'\n{signed}'stripe'\ntolerance = '300ms'": "below 1s",
     }
     fine = [
-        "path = '/v1.2/caf%C3%A9/{id}'\nsingle_tenant = true",
+        "path = '/v1.2/caf%C3%A9/%5B1%5D/{id}'\nsingle_tenant = true",
         "path = '/c/x'\npass_through = true",
     ]
     (tmp_path / "secret").write_text("whsec_1")

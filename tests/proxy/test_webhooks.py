@@ -16,6 +16,7 @@ import standardwebhooks
 import stripe
 
 from harness.waiting import wait_for
+from rig import ask
 
 SECRET, OTHER = (f"whsec_{base64.b64encode(bytes([n]) * 32).decode()}" for n in (251, 2))
 OCTOKIT = """
@@ -141,8 +142,48 @@ def test_one_event_runs_on_each_of_its_routes(start, upstream, secrets):
     route = '[[route]]\npath = "/{}"\nwebhook = "stripe"\nsecret_file = "whsec"\n'
     secrets.with_name("proxy.toml").write_text(route.format("a") + route.format("b"))
     proxy = start("--config", secrets.with_name("proxy.toml"))
-    replayed = [deliver(proxy, path=path).replayed for path in ("/a", "/b", "/a/x", "//B")]
+    replayed = [deliver(proxy, path=path).replayed for path in ("/a", "/b", "/a/", "//B")]
     assert (replayed, len(upstream.seen)) == ([False, False, True, True], 2)
+
+
+@pytest.mark.parametrize("size", [9, 2 << 20])
+def test_an_event_for_a_second_path_of_its_route_is_refused(receive, upstream, size):
+    upstream.handler = lambda exchange: exchange.answer(200, bytes(size))
+    proxy = receive()
+    assert deliver(proxy, path="/hooks/billing").status == 200
+    assert deliver(proxy, path="/hooks/shipping").code == "ran_elsewhere"
+    wait_for(lambda: "Give each endpoint its own route" in proxy.log.read_text())
+    replay = deliver(proxy, path="/Hooks//billing/?attempt=2")
+    assert (replay.replayed, replay.headers["tenure-path"], len(upstream.seen)) == (True, None, 1)
+
+
+def test_only_a_request_that_cannot_carry_an_event_needs_no_signature(receive, upstream):
+    proxy, event = receive("stripe", "--path=/hook", "--methods=POST"), '{"id": "evt_1"}'
+    unsigned = [("DELETE", None), ("DELETE", event), ("PUT", event), ("GET", event), ("X", event)]
+    for method, body in unsigned:
+        assert ask(proxy.address, method, "/hook", body).code == "signature_invalid", method
+    assert not upstream.seen
+    for method, path in [
+        ("GET", "/hook"),
+        ("HEAD", "/hook"),
+        ("OPTIONS", "/hook"),
+        ("DELETE", "/a"),
+    ]:
+        assert ask(proxy.address, method, path).status == 200
+    signature = by_stripe(SECRET, "", event, int(time.time()))
+    assert ask(proxy.address, "DELETE", "/hook", event, signature).status == 200
+
+
+def test_the_proxy_answers_slacks_check_of_its_certificate(receive, upstream):
+    answer = receive("slack").post("/", None, b"token=a&ssl_check=1")
+    assert (answer.status, answer.body, upstream.seen) == (200, b"", [])
+    assert receive("stripe").post("/", None, b"ssl_check=1").code == "signature_invalid"
+
+
+def test_a_standard_secret_may_have_unused_bits(receive, secrets):
+    secret = f"whsec_{'a' * 42}b="
+    secrets.write_text(secret)
+    assert deliver(receive("standard"), "standard", secret=secret).status == 200
 
 
 def test_secrets_are_rotated_by_a_reload_and_never_logged(receive, secrets):

@@ -132,12 +132,17 @@ fn only_a_dead_holder_loses_its_lease_in_an_outage() {
 
 #[test]
 fn a_lost_leader_is_replaced_in_time_and_a_live_one_stays() {
-    are_right(&["--failover", "--from", "0", "--seeds", "28"]);
+    are_right(&["--failover", "--from", "0", "--seeds", "31"]);
 }
 
 #[test]
 fn the_default_silence_timeout_spares_a_leader_whose_refusals_are_ignored() {
-    are_right(&["--failover", "--from", "188", "--seeds", "1"]);
+    are_right(&["--failover", "--scenario", "sidecar-restart-without-rule", "--seed", "188"]);
+}
+
+#[test]
+fn five_voters_at_unequal_distances_replace_a_lost_region_as_fast_as_three() {
+    are_right(&["--failover", "--scenario", "lost-region-of-five", "--from", "0", "--seeds", "24"]);
 }
 
 #[test]

@@ -45,7 +45,8 @@ pub enum Extension {
 pub enum Detail {
     /// The slot that was granted. [`Name::slot`] gives the name of its record.
     Slot(u8),
-    /// The cause of a [`Refusal::NoLeader`].
+    /// The cause of a [`Refusal::NoLeader`]. A [`Refusal::OutcomeUnknown`] has one only if the node's
+    /// own request timeout has ended the request.
     Cause(Cause),
     /// The record is complete, but the leader has stored a mark in place of the result.
     NotKept {

@@ -1,9 +1,10 @@
 //! Finding a record by its key, when its scope is not known exactly.
 
 use serde::Serialize;
+pub use tenure_state_machine::HASH_CHARS;
 use tenure_state_machine::limits::SCOPE_CHARS;
 use tenure_state_machine::snapshot::sha256_hex;
-use tenure_state_machine::{At, Name, check_scope};
+use tenure_state_machine::{At, Name, check_scope, service_of};
 
 use crate::parameters::{invalid, known};
 use crate::query::name_after;
@@ -11,9 +12,6 @@ use crate::refusal::Refusal;
 use crate::response::Response;
 use crate::shape::Page;
 use crate::view::View;
-
-/// The length of a principal's hash in a scope.
-pub const HASH_CHARS: usize = 64;
 
 /// One page of a search for a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,9 +85,7 @@ fn hashed_scope(service: &str, principal: &str) -> String {
 /// Whether a scope has the form `SERVICE.HASH`, as those of the proxy and the middleware have.
 #[must_use]
 pub fn is_principal_scope(scope: &str) -> bool {
-    scope.rsplit_once('.').is_some_and(|(_, hash)| {
-        hash.len() == HASH_CHARS && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
-    })
+    service_of(scope).is_some()
 }
 
 impl Response {

@@ -318,8 +318,11 @@ impl<'a> Problem<'a> {
                 plain(More::Version { needed: needed.0, cluster_version: cluster_version.0 })
             }
             Refusal::Overloaded { retry_after_ms, .. } | Refusal::Restoring { retry_after_ms } => {
-                let problem =
-                    Self { retry_after_ms: Some(*retry_after_ms), ..plain(More::Nothing {}) };
+                let problem = Self {
+                    title: refusal.is_too_early().then_some("The change is not possible yet"),
+                    retry_after_ms: Some(*retry_after_ms),
+                    ..plain(More::Nothing {})
+                };
                 Cause::of(refusal).into_iter().fold(problem, Self::caused_by)
             }
             Refusal::PermissionDenied { verb } => plain(More::Verb { verb }),

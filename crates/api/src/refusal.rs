@@ -12,6 +12,8 @@ pub(crate) const QUOTA_RETRY_AFTER_MS: u64 = 1000;
 
 /// How the reason of [`Refusal::awaiting_voters`] begins.
 const AWAITING_VOTERS: &str = "the new cluster grants no lease until it has";
+/// How the reason of [`Refusal::too_early`] begins.
+const TOO_EARLY: &str = "the change is not possible yet: ";
 
 /// Stands for the next free id, where a node is to be added.
 pub const NEXT_ID: u64 = 0;
@@ -123,7 +125,8 @@ pub enum Refusal {
 }
 
 fn overload_prefix(reason: &str) -> &'static str {
-    let has_other_cause = Cause::of_reason(reason).is_some() || reason.starts_with(AWAITING_VOTERS);
+    let has_other_cause = Cause::of_reason(reason).is_some()
+        || [AWAITING_VOTERS, TOO_EARLY].iter().any(|start| reason.starts_with(start));
     if has_other_cause { "" } else { "the node is overloaded: " }
 }
 
@@ -160,6 +163,16 @@ impl Refusal {
              {learners})"
         );
         Self::Overloaded { reason, retry_after_ms: 1000 }
+    }
+
+    /// A change of the cluster may succeed later. All clients retry this refusal.
+    #[must_use]
+    pub fn too_early(reason: &str, retry_after_ms: u64) -> Self {
+        Self::Overloaded { reason: format!("{TOO_EARLY}{reason}"), retry_after_ms }
+    }
+
+    pub(crate) fn is_too_early(&self) -> bool {
+        matches!(self, Self::Overloaded { reason, .. } if reason.starts_with(TOO_EARLY))
     }
 }
 

@@ -12,30 +12,44 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from command import header, positive, row, some_of
-from harness.hosts import obstacle
-from harness.regions import THREE
+from harness.hosts import ROUND_TRIPS, obstacle
+from harness.regions import FIVE
 from harness.switch import Pair
 from outages import events
 from outages.program import Program
-from outages.rounds import SUBJECTS, Round, Setup, World
+from outages.rounds import OFFICE, SUBJECTS, Round, Setup, World
 from runner.stage import Stage
 
 RoundTrips = Mapping[Pair, float]
 Figures = dict[str, float]
 """By the name of their row."""
 
+
+@dataclass(frozen=True)
+class Outage:
+    title: str
+    event: str
+    setup: Setup = field(default_factory=Setup)
+
+    @property
+    def seconds(self) -> int:
+        """A cut link is watched until a client that avoids its node for 30 seconds has returned."""
+        return 38 if self.event == "cut-link" else 4
+
+
 ROWS = {
-    "lost-region": ("the leader's region is lost", 4),
-    "transfer": ("a planned transfer", 4),
-    "cut-link": ("ap cannot reach us", 38),
-    "blip": ("us is cut off for 500 ms", 4),
+    "lost-region": Outage("the leader's region is lost", "lost-region"),
+    "five": Outage("the same with five voters", "lost-region", Setup(voters=FIVE)),
+    "transfer": Outage("a planned transfer", "transfer"),
+    "cut-link": Outage("ap cannot reach us", "cut-link"),
+    "learner": Outage("a learner cannot reach us", "cut-link", Setup(["sa"], learners=["sa"])),
+    "balancer": Outage("the same for a voter behind a balancer", "cut-link", Setup([OFFICE])),
+    "blip": Outage("us is cut off for 500 ms", "blip"),
 }
-"""Each event's title, and the least seconds for which it is watched. The cut link lasts until a
-client that avoids its node for 30 seconds has tried it again."""
 RATE = 20
 """New keys per second in each region, of all its clients together."""
 FIRST_STALL = 8
@@ -92,9 +106,11 @@ def longest(programs: list[Program], since: float, until: float = float("inf")) 
 
 def play(world: World, name: str) -> dict[str, Figures]:
     """One round of one event. Returns the figures of each subject."""
-    event, (title, seconds) = events.EVENTS[name], ROWS[name]
-    regions = event.survivors(THREE)
-    with Round(world, Setup(regions, interval=len(world.subjects) / RATE)) as round_:
+    outage = ROWS[name]
+    event = events.EVENTS[outage.event]
+    regions = event.survivors(outage.setup.regions)
+    setup = replace(outage.setup, regions=regions, interval=len(world.subjects) / RATE)
+    with Round(world, setup) as round_:
         with round_.load():
             # The event must not coincide with a heartbeat.
             time.sleep(random.uniform(1.5, 2.5))
@@ -103,13 +119,13 @@ def play(world: World, name: str) -> dict[str, Figures]:
             event.happen(round_)
             changed = time.monotonic()
             abroad = round_.wait_until_home(event.at_home(regions), began, LONGEST_ABROAD)
-            time.sleep(max(0, changed + seconds - time.monotonic()))
+            time.sleep(max(0, changed + outage.seconds - time.monotonic()))
         terms = round_.nodes.highest_term() - term
 
     def figures_of(subject: str) -> Figures:
         programs = round_.programs_of(subject)
         figures = {"longest call, s": longest(programs, began)}
-        if name == "cut-link":
+        if outage.event == "cut-link":
             figures["longest call, s"] = longest(programs, began, began + FIRST_STALL)
             figures["longest later call, s"] = longest(programs, began + FIRST_STALL)
         elif subject != "run":
@@ -125,8 +141,9 @@ def play(world: World, name: str) -> dict[str, Figures]:
             round_.lost_leases(subject)
         )
         figures["new terms, total"] = terms
-        figures = {f"{title}: {what}": figure for what, figure in figures.items()}
-        figures[FIRST_CALL] = next(it for it in programs if it.region == "ap").calls[0].seconds
+        figures = {f"{outage.title}: {what}": figure for what, figure in figures.items()}
+        if far := next((it for it in programs if it.region == "ap"), None):
+            figures[FIRST_CALL] = far.calls[0].seconds
         faults = round_.failed_calls(subject), round_.repeated_actions(subject)
         for first, *_ in filter(None, faults):
             print(f"{name}: {first}", file=sys.stderr)
@@ -153,7 +170,7 @@ def outages(args: argparse.Namespace, round_trips: RoundTrips) -> None:
     if not can_run("outages") or not (subjects := built(binary, args.clients)):
         return
     table = defaultdict[str, dict[str, list[float]]](lambda: defaultdict(list))
-    with World(binary, subjects, round_trips=round_trips) as world:
+    with World(binary, subjects, round_trips={**ROUND_TRIPS, **round_trips}) as world:
         for number in range(1, args.rounds + 1):
             for name in args.rows:
                 began = time.monotonic()

@@ -227,6 +227,8 @@ class Tenure(Store):
         ]
 
     def lead(self) -> bool:
+        # Open nodes on loopback, older builds and a cluster that exists refuse this.
+        self.leader.ask("/v1/cluster/create", {})
         self.leader.ask("/v1/cluster/transfer", {"to": self.leader.id})
         return bool(self.acquire(self.leader.region, "start")["at"]["via"] == "leader")
 

@@ -45,6 +45,7 @@ pub(crate) const CA_DAYS: u32 = 3650;
     --node 2=10.0.0.2:7601,10.0.0.2:7701 --node 3=10.0.0.3:7601,10.0.0.3:7701
   scp -r cluster/node-1 10.0.0.1:                  # each machine gets its own directory
   tenure server --config node-1/tenure.toml        # on that machine
+  tenure cluster create                            # once, with the variables that init prints
 
 docs/operate/security.md explains how to secure an existing cluster and keep its records.")]
 pub(crate) struct Args {
@@ -57,7 +58,7 @@ pub(crate) struct Args {
     out: PathBuf,
     /// ID of an existing unsecured cluster to secure, from `tenure cluster status -o json`; omit it
     /// for a new cluster
-    #[arg(long, value_name = "ID", value_parser = cluster_id)]
+    #[arg(long, value_name = "ID", value_parser = input::cluster_id)]
     cluster_id: Option<String>,
     /// Additional host names for the certificates, such as that of a load balancer
     #[arg(long = "host", value_name = "NAME,..", value_parser = list(host_name))]
@@ -132,19 +133,6 @@ pub(crate) fn node(text: &str) -> Result<NodeAddress, String> {
         }
     }
     Ok(node)
-}
-
-/// Reads the id of a cluster, which stands in certificates and configurations.
-fn cluster_id(text: &str) -> Result<String, String> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    if text.is_empty() || !text.chars().all(is_plain) {
-        return Err(
-            "a cluster id in a certificate can contain only letters, digits, '-', '.' and \
-            '_'"
-            .to_owned(),
-        );
-    }
-    Ok(text.to_owned())
 }
 
 /// Reads a host name or an IP address.
@@ -360,7 +348,8 @@ fn next_steps(folder: &Folder, nodes: &[NodeAddress]) -> String {
         "Copy each node's directory to its machine, and start the node there:\n\n\
          {steps}\n\n\
          Clients need the CA's certificate and a credential. The first credential is an \
-         admin:\n\n  {}\n  tenure cluster status\n\n\
+         admin. Use it to create the cluster, once, unless the nodes already have data:\n\n  \
+         {}\n  tenure cluster create\n\n\
          Keep {} off the nodes. It signs the certificates of additional nodes: tenure cert node \
          --help",
         exports(Some(folder), nodes.iter().map(|node| &*node.rpc)),

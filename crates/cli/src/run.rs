@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::json;
-use tenure_api::Code;
+use tenure_api::{Code, Refusal};
 use tenure_client::{
     Cause, Client, CompleteError, Lease, LeaseError, LeaseRequest, Leased, Lost, Payload, TookOver,
 };
-use tokio::time::{Instant, interval, timeout};
+use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::common::output::{exit, say};
 use crate::common::reply::{Story, report};
@@ -36,10 +36,11 @@ mod period;
 pub(crate) mod recorded;
 pub(crate) mod recording;
 mod signals;
+mod sink;
 pub(crate) mod watcher;
 
 use child::{Child, Finished};
-use failure::End;
+use failure::{End, TOOK_OVER};
 use launch::{NotStarted, Program};
 use recording::Recording;
 use signals::{JOB_CONTROL, PASSED_ON, Received, Signals};
@@ -47,7 +48,7 @@ use signals::{JOB_CONTROL, PASSED_ON, Received, Signals};
 pub(crate) use failure::OnFailure;
 pub(crate) use recording::{OUTPUT_MAX, ReadError, Run};
 
-/// Exit code if the record has a result that cannot be handed over.
+/// Exit code if a result or an output cannot be handed over.
 const FAILED: u8 = 1;
 /// Exit code if the command was stopped because its lease was lost.
 const STOPPED: u8 = 11;
@@ -67,6 +68,8 @@ pub(crate) struct Job {
     pub(crate) client: Client,
     /// The request for the lease. Its margin is that of [`margin`].
     pub(crate) request: LeaseRequest,
+    /// How long the request waits.
+    pub(crate) wait: Duration,
     pub(crate) program: Program,
     /// After this time the command is stopped, and has failed.
     pub(crate) timeout: Option<Duration>,
@@ -143,9 +146,26 @@ impl Job {
         code
     }
 
+    /// Waits for the end of a restore's hold, if `--wait` lasts that long.
+    async fn acquire(&self) -> Result<Leased, LeaseError> {
+        let (mut request, began) = (self.request.clone(), Instant::now());
+        loop {
+            let leased = request.clone().acquire().await;
+            let Err(LeaseError::Call(error)) = &leased else { return leased };
+            let Some(&Refusal::Restoring { retry_after_ms }) = error.refusal() else {
+                return leased;
+            };
+            let hold = Duration::from_millis(retry_after_ms);
+            let Some(left) = self.wait.checked_sub(began.elapsed() + hold) else { return leased };
+            say(format_args!("tenure: waiting: {}", Story(error)));
+            sleep(hold).await;
+            request = request.wait(left);
+        }
+    }
+
     async fn settle(&self, signals: &mut Signals) -> anyhow::Result<Settled> {
         let leased = tokio::select! {
-            leased = self.request.clone().acquire() => leased,
+            leased = self.acquire() => leased,
             received = signals.next() => return Ok(Settled::NotAcquired(killed_by(received.signal))),
         };
         Ok(Settled::Exit(match leased {
@@ -168,9 +188,19 @@ impl Job {
         }
         match Run::read(payload) {
             Ok(run) => {
-                if self.replays_output {
-                    run.replay()?;
+                if !self.replays_output {
+                    return Ok(run.code);
                 }
+                if let Some(missing) = run.unnoticed_gap() {
+                    say(format_args!(
+                        "tenure: the command already ran and exited with {}, but its output cannot \
+                         be replayed: {missing} bytes were over --max-output. Pass --quiet-replay \
+                         to get only the exit code",
+                        run.code
+                    ));
+                    return Ok(run.code.max(FAILED));
+                }
+                run.replay()?;
                 Ok(run.code)
             }
             Err(error) => {
@@ -196,7 +226,7 @@ impl Job {
             ("TENURE_SCOPE", Some(self.scope.clone())),
             ("TENURE_KEY", Some(self.key.clone())),
             ("TENURE_SLOT", self.is_lock.then(|| lease.handle().slot().to_string())),
-            ("TENURE_TOOK_OVER", lease.may_have_run().then(|| json_of(lease.took_over()))),
+            (TOOK_OVER, lease.handle().peek_may_have_run().then(|| json_of(lease.took_over()))),
         ];
         let mut program = self.program.clone();
         program.variables.extend(exported.map(|(name, value)| (name.to_owned(), value)));
@@ -213,8 +243,10 @@ impl Job {
         let limit = self.timeout.unwrap_or(Duration::MAX);
         let mut ended =
             timeout(limit, self.supervise(&mut child, &lease, signals, &mut jobs)).await;
-        if ended.is_err() && child.has_succeeded() {
-            // A slow reader of the output must not turn a success into a failure, which runs again.
+        // A slow reader or a daemon must not turn a success into a failure, which runs again. But a
+        // daemon must not hold a lock, which others wait for.
+        let holds_lock = self.is_lock && !child.has_closed_outputs();
+        if ended.is_err() && child.has_succeeded() && !holds_lock {
             ended = Ok(self.supervise(&mut child, &lease, signals, &mut jobs).await);
         }
         let mut finished = match ended {
@@ -228,8 +260,9 @@ impl Job {
                 return Ok(STOPPED);
             }
             Err(_) => {
+                let held = child.stragglers().map(|names| format!(", and {}", still_open(&names)));
                 let finished = child.cut_off(self.grace, TIMED_OUT).await;
-                self.say_stopped(&"--timeout has passed");
+                self.say_stopped(&format_args!("--timeout has passed{}", held.unwrap_or_default()));
                 finished
             }
         };
@@ -252,6 +285,7 @@ impl Job {
         jobs: &mut Signals,
     ) -> Result<(), Lost> {
         let mut looks = interval(self.lease / LOOKS);
+        let mut looks_after_exit = 0_u32;
         loop {
             tokio::select! {
                 biased;
@@ -279,6 +313,12 @@ impl Job {
                     if !lease.is_lost() {
                         child.allow(lease.left().saturating_add(self.grace));
                     }
+                    looks_after_exit = looks_after_exit.saturating_add(child.exit_code().is_some().into());
+                    if looks_after_exit == LOOKS && let Some(names) = child.stragglers() {
+                        // Standard error may block, which must not stop this loop.
+                        let why = still_open(&names);
+                        std::thread::spawn(move || say(format_args!("tenure: waiting, because {why}")));
+                    }
                 }
             }
         }
@@ -291,14 +331,21 @@ impl Job {
         finished: Finished,
         signals: &mut Signals,
     ) -> anyhow::Result<u8> {
-        let Finished { code, was_interrupted, has_stopped, recording } = finished;
+        let Finished { code, was_interrupted, has_stopped, unwritten, recording } = finished;
         if let (None, Some(lost)) = (code, lease.why_lost()) {
             self.say_stopped(&lost);
             return Ok(STOPPED);
         }
-        let code = code.unwrap_or(killed_by(Signal::KILL));
+        let mut code = code.unwrap_or(killed_by(Signal::KILL));
+        if let Some(error) = &unwritten {
+            say(format_args!(
+                "tenure: the command exited with {code}, but its output is incomplete: {error}"
+            ));
+            code = code.max(FAILED);
+        }
+        let was_interrupted = was_interrupted || unwritten.is_some();
         let ended = End { code, was_interrupted, has_stopped };
-        if let Some(cause) = ended.cause(self.on_failure, self.is_lock) {
+        if let Some(cause) = ended.cause(self.on_failure, self.is_lock, &self.program) {
             if code != 0 && !has_stopped {
                 say("tenure: a process of the command may still run, so its lease will expire");
             }
@@ -353,6 +400,13 @@ impl Job {
     fn say_stopped(&self, why: &dyn std::fmt::Display) {
         say(format_args!("tenure: stopping {}: {why}", launch::name(&self.program.command)));
     }
+}
+
+fn still_open(names: &str) -> String {
+    format!(
+        "the command has exited, but its output is held open by {names}. Redirect a daemon's \
+         output, as in `daemon >/dev/null 2>&1 &`"
+    )
 }
 
 /// The holder whose lease ran out, as in the answer to an acquire. `null` if that answer was lost.

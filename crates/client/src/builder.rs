@@ -176,7 +176,7 @@ impl ClientBuilder {
     /// let client = Client::builder().endpoints(["10.0.0.1:7701"]).observer(count).build();
     /// ```
     pub fn observer(mut self, observer: impl Observer + 'static) -> Self {
-        self.events = Events(Some(Arc::new(observer)));
+        self.events.observer = Some(Arc::new(observer));
         self
     }
 

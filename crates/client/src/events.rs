@@ -50,6 +50,13 @@ pub enum Event {
 pub trait Observer: Send + Sync {
     /// Called for each event, with the scope of the event's record.
     fn happened(&self, scope: &str, event: Event);
+
+    /// Called instead of `happened` for an HTTP request whose route's template the idempotency layer
+    /// knows, such as `/orders/{id}`. Implement it to count duplicates per route. By default it calls
+    /// `happened`.
+    fn happened_on_route(&self, scope: &str, _route: &str, event: Event) {
+        self.happened(scope, event);
+    }
 }
 
 impl<F: Fn(&str, Event) + Send + Sync> Observer for F {
@@ -60,7 +67,10 @@ impl<F: Fn(&str, Event) + Send + Sync> Observer for F {
 
 /// Where a client reports its events: the observer, if there is one, and the log.
 #[derive(Clone, Default)]
-pub(crate) struct Events(pub(crate) Option<Arc<dyn Observer>>);
+pub(crate) struct Events {
+    pub(crate) observer: Option<Arc<dyn Observer>>,
+    pub(crate) route: Option<Arc<str>>,
+}
 
 impl Events {
     pub(crate) fn emit(&self, record: &Name, event: Event) {
@@ -86,9 +96,13 @@ impl Events {
                 warn!(scope, %record, "the call returned early, but its result was not recorded: the action may run again");
             }
         }
-        let Some(observer) = &self.0 else { return };
+        let Some(observer) = &self.observer else { return };
+        let tell = || match &self.route {
+            Some(route) => observer.happened_on_route(scope, route, event),
+            None => observer.happened(scope, event),
+        };
         // A panic here would lose a lease or a result, and abort the process in a drop.
-        if catch_unwind(AssertUnwindSafe(|| observer.happened(scope, event))).is_err() {
+        if catch_unwind(AssertUnwindSafe(tell)).is_err() {
             warn!(scope, ?event, "the observer has panicked");
         }
     }
@@ -96,6 +110,6 @@ impl Events {
 
 impl fmt::Debug for Events {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Events").field(&self.0.is_some()).finish()
+        f.debug_tuple("Events").field(&self.observer.is_some()).finish()
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod handle;
 pub(crate) mod heartbeat;
 pub(crate) mod held;
 pub(crate) mod hold;
+mod idempotency_key;
 pub(crate) mod pending;
 pub(crate) mod steps;
 pub(crate) mod thread;

@@ -68,7 +68,7 @@
 //!
 //! No lease store can close the gap between an effect and its record, but the action can:
 //!
-//! - Give the record's name to the service that you call, as its idempotency key. Do not use the
+//! - Give [`LeaseHandle::idempotency_key`] to the service that you call. Do not use the
 //!   token: it changes with the holder.
 //! - Commit the result with the effect, in one database transaction: see [`receipts`].
 //! - Look first, if the action may have run before. If requests under one key can differ, compare
@@ -263,7 +263,7 @@ pub use tenure_transport::{
 };
 pub use value::codec::{Codec, CodecError};
 pub use value::fingerprint::portable_fingerprint;
-pub use value::key::Key;
+pub use value::key::{Key, refuse_placeholder};
 pub use with_source::ErrorWithSource;
 
 #[cfg(test)]

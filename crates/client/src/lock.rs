@@ -63,12 +63,18 @@ impl Client {
     /// ```
     pub fn lock(&self, scope: &str, key: &str) -> Lock {
         let request = self.lease(scope, key).wait(Duration::MAX).for_lock(warn_of_outage);
-        // By the holder, a node finds the other waiters of a process that has frozen.
-        Lock(if self.shared.holder.as_str().is_empty() {
-            request.holder(this_process())
-        } else {
-            request
-        })
+        Lock(request.holder(self.process_name()))
+    }
+
+    /// The client's holder, or else `host:pid`. By this name, a node finds the other waiters of a
+    /// process that has frozen. It is public only for the middleware.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn process_name(&self) -> String {
+        match self.shared.holder.as_str() {
+            "" => this_process(),
+            holder => holder.to_owned(),
+        }
     }
 }
 

@@ -25,6 +25,8 @@ pub(crate) enum Malformed {
     Length,
     #[error("it must not be blank")]
     Blank,
+    #[error("it must not be a placeholder for a missing value, such as undefined or null")]
+    Placeholder,
 }
 
 /// Reads the key of a request, if it has one. If it `is_strict`, only the quoted form is a key.

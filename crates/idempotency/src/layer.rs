@@ -29,7 +29,8 @@ impl IdempotencyLayer {
     /// names. `principal` returns the authenticated user or tenant of a request, usually from an
     /// extension that your authentication has set. Never take it from an unverified header. Each
     /// principal has its own keys. A request with no principal or an empty principal is refused,
-    /// unless you call [`IdempotencyBuilder::allow_anonymous`].
+    /// unless you call [`IdempotencyBuilder::allow_anonymous`]. A placeholder for a missing user,
+    /// such as `None`, `0` or the nil UUID, is always refused.
     pub fn builder(
         client: Client,
         service: impl Into<String>,

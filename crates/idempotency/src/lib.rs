@@ -53,7 +53,8 @@
 //! with colons. The fingerprint is the SHA-256 of the method, the path with its query, and the
 //! body. The boundary of a multipart body is no part of it. [`IdempotencyBuilder::fingerprint`]
 //! replaces it. A request that differs from the stored one only by its path's trailing slash is
-//! replayed, because routers redirect from one spelling to the other.
+//! replayed, because routers redirect from one spelling to the other. A response is
+//! replayed only under the host name of its request, unless [`IdempotencyBuilder::any_host`] is set.
 //!
 //! # Invariants
 //!
@@ -70,7 +71,7 @@
 //!   stolen the record, the request may run again, or already has.
 //! - Some responses ask for the request again, and are not stored. After 307, 308, 401, 407,
 //!   421 and 425 the lease ends as if the handler had never begun. After 408, 419, 499, 504, a 4xx with
-//!   `Retry-After`, a retryable refusal of Tenure, or a body that breaks off, it is abandoned. After
+//!   `Retry-After`, a retryable refusal of Tenure, a 409 or 423 that follows one, or a body that breaks off, it is abandoned. After
 //!   429, another 5xx, an error of
 //!   the service or a panic of the handler, it ends as after a failed action. The client decides
 //!   what that means (`tenure_client::Lease::ending`): no trace of an earlier holder is lost.
@@ -113,7 +114,7 @@
 //! TE, Upgrade, Proxy-Authenticate and Proxy-Connection, and also Content-Length and Date, which
 //! the server sets for each message. It does not store Set-Cookie either. Hours later, a replay
 //! could bring back a session that has ended, and a cookie is a secret that should not stay in the
-//! store for a day. [`IdempotencyBuilder::unstored_headers`] changes this last rule.
+//! store for a day. [`IdempotencyBuilder::unstored_headers`] names further fields.
 //! [`IdempotencyBuilder::stores_if`] decides from the whole response whether it is stored, and
 //! [`IdempotencyBuilder::strip`] changes the stored copy.
 //!
@@ -156,13 +157,16 @@ mod body;
 mod coding;
 mod exclude;
 mod fingerprint;
+mod holder;
 mod key;
 mod layer;
 mod outage;
+mod principal;
 mod problem;
 mod run;
 mod service;
 mod settings;
+mod site;
 mod status;
 mod stored;
 mod tail;
@@ -170,7 +174,9 @@ mod tail;
 pub use body::ReplyBody;
 pub use key::IDEMPOTENCY_KEY;
 pub use layer::IdempotencyLayer;
+pub use principal::{ANONYMOUS, is_placeholder_principal};
 pub use problem::{Outcome, Refusal};
 pub use run::IDEMPOTENCY_RECORDED;
 pub use service::{IDEMPOTENT_REPLAYED, Idempotent};
 pub use settings::{IdempotencyBuilder, REQUEST_BYTES, RETRY_AFTER, RUNNING};
+pub use site::DeliveryPath;

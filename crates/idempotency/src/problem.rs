@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderValue, Response, StatusCode};
+use http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde::Serialize;
 
 use crate::body::ReplyBody;
 use crate::coding::Coding;
 use crate::key::{IDEMPOTENCY_KEY, Malformed};
+use crate::principal;
 use crate::settings::{Settings, guarded};
 
 pub(crate) const MEDIA_TYPE: &str = "application/problem+json";
@@ -26,6 +27,8 @@ pub(crate) enum Problem {
     BodyBroken,
     /// The request has no principal.
     NoPrincipal,
+    /// The request has credentials, but no principal.
+    Unauthenticated { challenge: HeaderValue },
     /// An earlier request with this key is still running.
     InProgress { retry_after_s: u64 },
     /// The holder of an earlier request is gone, and in this scope only an operator may go on.
@@ -38,6 +41,8 @@ pub(crate) enum Problem {
     BodyTooLarge { limit: usize },
     /// The key was used for another request.
     KeyReused,
+    /// The request ran under another host name or path.
+    RanElsewhere,
     /// The record was not written by this layer, or by a later version of it.
     Unreadable,
     /// The handler answered, but the response's body ended with an error.
@@ -85,6 +90,7 @@ impl Problem {
             Self::KeyMissing              => (StatusCode::BAD_REQUEST, "key_missing", "Idempotency-Key is missing", NEVER, Refused),
             Self::KeyMalformed(_)         => (StatusCode::BAD_REQUEST, "key_malformed", "Idempotency-Key is malformed", NEVER, Refused),
             Self::BodyBroken              => (StatusCode::BAD_REQUEST, "body_broken", "The request body is truncated", AGAIN, Refused),
+            Self::Unauthenticated { .. }  => (StatusCode::UNAUTHORIZED, "unauthenticated", "The request's credentials name no principal", NEVER, Refused),
             Self::NoPrincipal             => (StatusCode::FORBIDDEN, "no_principal", "The request has no principal", NEVER, Refused),
             Self::InProgress { .. } |
             Self::Expired { .. }          => (StatusCode::CONFLICT, "in_progress", "A request is outstanding for this Idempotency-Key", AGAIN, Refused),
@@ -92,6 +98,7 @@ impl Problem {
             Self::CodingNotAccepted(_)    => (StatusCode::NOT_ACCEPTABLE, "coding_not_accepted", "The request already ran, and its response has another content coding", NEVER, Refused),
             Self::BodyTooLarge { .. }     => (StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", "The request's body is over the limit", NEVER, Refused),
             Self::KeyReused               => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused", "Idempotency-Key is already used", NEVER, Refused),
+            Self::RanElsewhere            => (StatusCode::UNPROCESSABLE_ENTITY, "ran_elsewhere", "The request already ran under another host name or path", NEVER, Refused),
             Self::Unreadable              => (StatusCode::INTERNAL_SERVER_ERROR, "record_unreadable", "The record holds no response", NEVER, Refused),
             Self::ResponseBroken          => (StatusCode::INTERNAL_SERVER_ERROR, "response_broken", "The response body is truncated", AGAIN, Unknown),
             Self::Internal                => (StatusCode::INTERNAL_SERVER_ERROR, "internal", "The service hit an unexpected error", NEVER, Refused),
@@ -112,6 +119,12 @@ impl Problem {
             Self::KeyMalformed(malformed) => return malformed.to_string().into(),
             Self::BodyBroken => "the request was not processed: retry with the same key",
             Self::NoPrincipal => "keys are stored per principal, and this request has no principal",
+            Self::Unauthenticated { .. } => {
+                "the request was not processed: authenticate again, and retry with the same key"
+            }
+            Self::RanElsewhere => {
+                "the request is not run again: retry where it was first sent to get its response"
+            }
             Self::InProgress { .. } => {
                 "the request is in progress: retry with the same key to get its response"
             }
@@ -180,6 +193,8 @@ impl Problem {
             | Self::KeyMalformed(_)
             | Self::BodyBroken
             | Self::NoPrincipal
+            | Self::Unauthenticated { .. }
+            | Self::RanElsewhere
             | Self::NotKept { .. }
             | Self::BodyTooLarge { .. }
             | Self::CodingNotAccepted(_)
@@ -201,6 +216,11 @@ impl Problem {
             },
             expired: matches!(self, Self::Expired { .. }),
             retry_after_s: self.retry_after_s(),
+            challenge: if let Self::Unauthenticated { challenge } = self {
+                Some(challenge.clone())
+            } else {
+                None
+            },
             is_done: matches!(self, Self::NotKept { .. } | Self::CodingNotAccepted(_)),
             ..Refusal::new(status, code, title, outcome, self.detail())
         }
@@ -252,6 +272,8 @@ pub struct Refusal {
     #[serde(skip)]
     retry_after_s: Option<u64>,
     #[serde(skip)]
+    challenge: Option<HeaderValue>,
+    #[serde(skip)]
     is_done: bool,
 }
 
@@ -277,8 +299,17 @@ impl Refusal {
             response_status: None,
             expired: false,
             retry_after_s: (status == StatusCode::SERVICE_UNAVAILABLE).then_some(1),
+            challenge: None,
             is_done: false,
         }
+    }
+
+    /// The refusal of a request without a principal, if it has credentials. It is public only for
+    /// the proxy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unauthenticated(request: &HeaderMap) -> Option<Self> {
+        Some(Problem::Unauthenticated { challenge: principal::challenge(request)? }.refusal())
     }
 
     /// Whether an earlier request with this key ran to completion, but its response cannot be
@@ -297,6 +328,7 @@ impl Refusal {
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
         headers.extend(self.retry_after_s.map(|seconds| (RETRY_AFTER, HeaderValue::from(seconds))));
+        headers.extend(self.challenge.clone().map(|challenge| (WWW_AUTHENTICATE, challenge)));
         response.extensions_mut().insert(self);
         response
     }

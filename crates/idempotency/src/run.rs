@@ -20,6 +20,7 @@ use crate::body::{Gathered, ReplyBody, gather};
 use crate::outage;
 use crate::problem::Problem;
 use crate::settings::{RetryIf, Settings, guarded};
+use crate::site::Site;
 use crate::status;
 use crate::stored::{self, NotKept};
 
@@ -193,7 +194,7 @@ pub(crate) async fn end(lease: Lease, cause: Cause) {
 async fn act<S, B, R>(
     settings: &Settings,
     mut service: S,
-    mut request: Request<B>,
+    request: Request<B>,
     lease: &Lease,
 ) -> Ended<Returned<R, S::Error>>
 where
@@ -201,14 +202,19 @@ where
     R: Body<Data = Bytes>,
 {
     let handle = lease.handle();
-    request.extensions_mut().insert(handle.clone());
-    let is_head = request.method() == Method::HEAD;
+    let (mut parts, body) = request.into_parts();
+    parts.extensions.insert(handle.clone());
+    let (is_head, site) = (parts.method == Method::HEAD, Site::of(&parts));
     let handled = async {
-        let response = match service.call(request).await {
+        let mut response = match service.call(Request::from_parts(parts, body)).await {
             Ok(response) => response,
             Err(error) => return Returned::Unstored(Err(error), Cause::Failed),
         };
-        judge(settings, response, is_head).await
+        // The layer cannot see the error that a handler has rendered, only that there was one.
+        if handle.met_obstacle() && matches!(response.status().as_u16(), 409 | 423) {
+            response.extensions_mut().get_or_insert(Cause::CutOff);
+        }
+        judge(settings, response, is_head, &site).await
     };
     if settings.survives_outage {
         return Box::pin(outage::run(settings, lease, handled)).await;
@@ -221,9 +227,10 @@ async fn judge<R: Body<Data = Bytes>, E>(
     settings: &Settings,
     response: Response<R>,
     is_head: bool,
+    site: &Site,
 ) -> Returned<R, E> {
     let (mut head, body) = response.into_parts();
-    let mark = |why| stored::mark(head.status, why);
+    let mark = |why| stored::mark(head.status, why, site);
     let asks_again = |asks: &RetryIf| guarded(|| asks(&head)).unwrap_or(true);
     let by_head = status::retry_cause(&head, &[]);
     let given = head.extensions.get::<Cause>().copied().or_else(|| {
@@ -274,7 +281,7 @@ async fn judge<R: Body<Data = Bytes>, E>(
         (None, _) => mark(NotKept::HookFailed),
         (Some(true), None) => mark(NotKept::BodyTooLarge),
         (Some(true), Some(whole)) => match stripped(settings, whole) {
-            Some((head, bytes)) => stored::write(&head, bytes.into(), &settings.left_out),
+            Some((head, bytes)) => stored::write(&head, bytes.into(), &settings.left_out, site),
             None => mark(NotKept::HookFailed),
         },
     };

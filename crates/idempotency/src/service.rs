@@ -12,7 +12,8 @@ use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use http_body::Body;
 use tenure_client::{
-    Cause, Fingerprint, LeaseError, Leased, Name, Payload, Refusal, RefusalCause, TraceParent,
+    Cause, Fingerprint, LeaseError, Leased, Name, Payload, Refusal, RefusalCause,
+    refuse_placeholder,
 };
 use tokio::sync::{OwnedSemaphorePermit, TryAcquireError};
 use tower_service::Service;
@@ -21,10 +22,13 @@ use tracing::{debug, error, warn};
 use crate::body::{self, ReplyBody};
 use crate::coding::Coding;
 use crate::fingerprint;
-use crate::key;
+use crate::holder;
+use crate::key::{self, Malformed};
+use crate::principal::{self, ANONYMOUS, is_placeholder_principal};
 use crate::problem::Problem;
 use crate::run::{end, run};
-use crate::settings::Settings;
+use crate::settings::{Settings, guarded};
+use crate::site::Site;
 use crate::stored::{self, Stored};
 
 /// The name of the response header that is `true` if the response is a replay of an earlier
@@ -105,18 +109,29 @@ fn covered(settings: &Settings, parts: &Parts) -> Result<Option<Name>, Problem> 
     if !has_key && !settings.is_required {
         return Ok(None);
     }
+    let key = match key {
+        Ok(Some(key)) if refuse_placeholder(&key).is_err() => Err(Malformed::Placeholder),
+        key => key,
+    };
     let key = key.map_err(Problem::KeyMalformed).and_then(|key| key.ok_or(Problem::KeyMissing));
     // Without `allow_anonymous`, the key's errors come first, and the principal is not asked for.
     let principal = (key.is_ok() || settings.allows_anonymous).then(|| (settings.principal)(parts));
     let principal = principal.flatten().filter(|principal| !principal.is_empty());
-    if principal.is_none() && settings.allows_anonymous {
-        if has_key {
+    match principal.as_deref() {
+        None if settings.allows_anonymous && has_key => {
+            if let Some(challenge) = principal::challenge(&parts.headers) {
+                return Err(Problem::Unauthenticated { challenge });
+            }
             settings.first_anonymous.call_once(|| warn_anonymous(parts));
+            return Ok(None);
         }
-        return Ok(None);
+        None | Some(ANONYMOUS) if settings.allows_anonymous => return Ok(None),
+        _ => {}
     }
     let key = key?;
-    let principal = principal.ok_or(Problem::NoPrincipal)?;
+    let principal = principal
+        .filter(|principal| principal != ANONYMOUS && !is_placeholder_principal(principal))
+        .ok_or(Problem::NoPrincipal)?;
     let name = settings.name(&principal, &key).map_err(|invalid| internal(&invalid))?;
     Ok(Some(name))
 }
@@ -161,10 +176,10 @@ where
             TryAcquireError::NoPermits => Problem::TooManyRunning { retry_after_s },
             TryAcquireError::Closed => Problem::ShuttingDown { retry_after_s },
         })?;
-    let parent = parts.headers.get(TraceParent::HEADER);
-    let client =
-        settings.client.in_trace(parent.and_then(|value| TraceParent::read(value.as_bytes())));
-    let asked = client.lease(name.scope(), name.key());
+    let route = guarded(|| (settings.route)(parts)).flatten();
+    let client = settings.client.in_trace(holder::trace_parent(parts)).on_route(route.as_deref());
+    let holder = holder::name(&client.process_name(), route.as_deref(), parts);
+    let asked = client.lease(name.scope(), name.key()).holder(holder);
     let asked = asked.lease(settings.lease).ttl(settings.ttl).wait(settings.wait);
     let acquire = |fingerprint| Box::pin(asked.clone().fingerprint(fingerprint).acquire());
     let mut leased = acquire(fingerprint.clone()).await;
@@ -190,6 +205,7 @@ where
             Ok(Admitted::Run(lease, permit, body))
         }
         Ok(Leased::Replay(replay)) => {
+            check_site(settings, &name, replay.payload.as_deref(), parts)?;
             replayed(&name, replay.payload.as_deref(), &parts.headers).await.map(Admitted::Replay)
         }
         Err(error) => Err(refused(settings, &name, parts, error)),
@@ -212,6 +228,27 @@ fn redirected(
         LeaseError::InProgress { fingerprint_differs: true, .. } => other(),
         _ => None,
     }
+}
+
+/// Refuses a replay to another site, or to another endpoint of a webhook's route.
+fn check_site(
+    settings: &Settings,
+    name: &Name,
+    payload: Option<&Payload>,
+    request: &Parts,
+) -> Result<(), Problem> {
+    let (first, own) = (stored::site(payload), Site::of(request));
+    let (part, remedy) = if first.has_other_path(&own) {
+        ("path", "Give each endpoint its own route")
+    } else if first.has_other_host(&own) && !settings.allows_any_host {
+        ("host name", "If both names belong to one site, set any_host")
+    } else {
+        return Ok(());
+    };
+    if settings.may_warn() {
+        warn!(record = %name, "a request was refused, because it already ran under another {part}. {remedy}");
+    }
+    Err(Problem::RanElsewhere)
 }
 
 /// The stored response, for a request with these header fields.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{HeaderName, HeaderValue, SET_COOKIE};
+use http::header::{HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use tenure_client::defaults::{LEASE_MS, TTL_MS, WAIT_MAX_MS, WAIT_MS};
@@ -19,6 +19,7 @@ use tracing::error;
 
 use crate::exclude::Pattern;
 use crate::fingerprint;
+use crate::holder;
 use crate::key::IDEMPOTENCY_KEY;
 use crate::problem::Refusal;
 
@@ -34,6 +35,7 @@ pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) type Principal = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 pub(crate) type Key = dyn Fn(&Parts) -> Option<String> + Send + Sync;
+pub(crate) type Route = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 pub(crate) type Stores = dyn Fn(StatusCode) -> bool + Send + Sync;
 pub(crate) type StoresIf = dyn Fn(&Response<Bytes>) -> bool + Send + Sync;
 pub(crate) type RetryIf = dyn Fn(&http::response::Parts) -> bool + Send + Sync;
@@ -57,6 +59,7 @@ pub(crate) struct Settings {
     service: String,
     pub(crate) principal: Box<Principal>,
     pub(crate) key: Option<Box<Key>>,
+    pub(crate) route: Box<Route>,
     pub(crate) header: HeaderName,
     pub(crate) stores: Option<Box<Stores>>,
     pub(crate) retry_if: Option<Box<RetryIf>>,
@@ -70,6 +73,7 @@ pub(crate) struct Settings {
     pub(crate) allows_anonymous: bool,
     /// Logs the first anonymous request that has a key.
     pub(crate) first_anonymous: Once,
+    pub(crate) allows_any_host: bool,
     pub(crate) is_required: bool,
     pub(crate) is_strict: bool,
     pub(crate) on_error: Option<OnError>,
@@ -132,6 +136,7 @@ impl IdempotencyBuilder {
             service,
             principal,
             key: None,
+            route: Box::new(holder::matched_route),
             header: IDEMPOTENCY_KEY,
             stores: None,
             retry_if: None,
@@ -144,6 +149,7 @@ impl IdempotencyBuilder {
             excluded: Vec::new(),
             allows_anonymous: false,
             first_anonymous: Once::new(),
+            allows_any_host: false,
             is_required: true,
             is_strict: false,
             on_error: None,
@@ -156,7 +162,7 @@ impl IdempotencyBuilder {
             retry_after: RETRY_AFTER,
             request_limit: REQUEST_BYTES,
             response_limit: BODY_BYTES,
-            left_out: vec![SET_COOKIE],
+            left_out: Vec::new(),
             running: Arc::new(Semaphore::new(RUNNING as usize)),
             running_limit: RUNNING,
             warned: Default::default(),
@@ -179,10 +185,21 @@ impl IdempotencyBuilder {
 
     /// Lets a request without a principal (an authenticated user or tenant) pass through without
     /// deduplication, so that the service can respond to a login, or with its own 401. By default,
-    /// such a request gets 403. The first one that has a key is logged, because authentication
-    /// inside the layer has the same effect.
+    /// such a request gets 403.
+    ///
+    /// A request that has a key and an `Authorization` header, but no principal, gets 401 instead,
+    /// unless the principal function returns [`ANONYMOUS`](crate::ANONYMOUS). Of the other requests,
+    /// the first that has a key is logged, because a cookie login inside the layer looks the same.
     pub fn allow_anonymous(mut self) -> Self {
         self.0.allows_anonymous = true;
+        self
+    }
+
+    /// Replays a response under any host name. Use it for one site that has several names. By
+    /// default, a retry under another name (the first `X-Forwarded-Host`, or else `Host`) gets 422
+    /// `ran_elsewhere`, because two sites may have users with the same ID.
+    pub fn any_host(mut self) -> Self {
+        self.0.allows_any_host = true;
         self
     }
 
@@ -212,6 +229,18 @@ impl IdempotencyBuilder {
     /// has no key.
     pub fn key(mut self, key: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static) -> Self {
         self.0.key = Some(Box::new(key));
+        self
+    }
+
+    /// Takes the template of a request's route, such as `/orders/{id}`, from this function. The
+    /// template becomes part of the holder's name, and labels the client's
+    /// [events](tenure_client::Observer::happened_on_route). Never return the path itself. The
+    /// default is axum's `MatchedPath`, which is known to a layer that is added with `Router::layer`.
+    pub fn route(
+        mut self,
+        template: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        self.0.route = Box::new(template);
         self
     }
 
@@ -289,7 +318,7 @@ impl IdempotencyBuilder {
     }
 
     /// Sets a function that returns the content type and body of the layer's own error responses.
-    /// Their status and `Retry-After` are unchanged. By default, and if the function panics, the
+    /// Their status and other headers are unchanged. By default, and if the function panics, the
     /// body is RFC 9457 problem details.
     pub fn refusal<T: Into<Bytes>>(
         mut self,
@@ -325,8 +354,8 @@ impl IdempotencyBuilder {
     }
 
     /// How the lease ends after a 429, a 5xx other than 504, an error of the service, or a panic. By
-    /// default the record is deleted, unless an earlier attempt may have run or the scope is manual.
-    /// Choose [`OnError::Abandon`] if a handler checks `may_have_run` before it repeats a side effect.
+    /// default the record is deleted, unless the handler has read `may_have_run`, an earlier attempt
+    /// may have run, or the scope is manual.
     /// [`OnError::Release`] lets a retry repeat a side effect even in a manual scope.
     pub fn on_error(mut self, ending: OnError) -> Self {
         self.0.on_error = Some(ending);
@@ -372,8 +401,8 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// The response headers that are not stored or replayed, in addition to hop-by-hop and
-    /// per-message headers. The given names replace the default, `Set-Cookie`.
+    /// The response headers that are not stored or replayed, in addition to `Set-Cookie` and to
+    /// hop-by-hop and per-message headers.
     pub fn unstored_headers(mut self, names: impl IntoIterator<Item = HeaderName>) -> Self {
         self.0.left_out = names.into_iter().collect();
         self

@@ -5,6 +5,7 @@
 //! either `fields` or `not-kept`. `fields` has a line `name: value` for each header field, in
 //! order. Bytes above ASCII are stored as the characters with the same numbers. `not-kept` is the
 //! reason why a response was not stored. So people can read a response with `tenure get`.
+//! The last lines of `fields` are those of the request's [`Site`].
 
 use std::collections::HashSet;
 use std::fmt::Write as _;
@@ -16,6 +17,8 @@ use http::{Response, StatusCode};
 use tenure_client::Payload;
 use tenure_state_machine::limits::{ATTRIBUTES_BYTES, TYPE_BYTES};
 
+use crate::site::{HOST_LINE, PATH_LINE, Site};
+
 /// The attribute that marks a payload as a response. Its value is the version of the format.
 const FORM: &str = "http-response";
 /// The only version so far.
@@ -23,9 +26,11 @@ const VERSION: &str = "1";
 const STATUS: &str = "status";
 const FIELDS: &str = "fields";
 const NOT_KEPT: &str = "not-kept";
-/// Most bytes of header fields: the limit for all attributes, less the others.
+/// Most bytes of header fields: the limit for all attributes, less the others and the site.
 const FIELDS_BYTES: usize = ATTRIBUTES_BYTES - 256;
 
+/// Header fields that are never stored or replayed, even if a record has them.
+const PRIVATE: [&str; 3] = ["set-cookie", HOST_LINE, PATH_LINE];
 /// Header fields that belong to one connection or one message, not to its content. A replay is
 /// another message on another connection (RFC 9110 sections 6.6.1 and 7.6.1).
 const OF_ONE_MESSAGE: [HeaderName; 8] = [
@@ -71,18 +76,33 @@ pub(crate) enum Stored {
 
 /// The payload for a response, without the fields named in `left_out`. `None` if no valid payload
 /// is possible.
-pub(crate) fn write(head: &Parts, body: Vec<u8>, left_out: &[HeaderName]) -> Option<Arc<Payload>> {
+pub(crate) fn write(
+    head: &Parts,
+    body: Vec<u8>,
+    left_out: &[HeaderName],
+    site: &Site,
+) -> Option<Arc<Payload>> {
     let kind = kind_of(&head.headers);
     let Some(fields) = fields(&head.headers, kind.is_some(), left_out) else {
-        return mark(head.status, NotKept::FieldsTooLarge);
+        return mark(head.status, NotKept::FieldsTooLarge, site);
     };
-    let attributes = [(STATUS, head.status.as_str()), (FIELDS, &fields)];
-    payload(kind, body, attributes).or_else(|| mark(head.status, NotKept::BodyTooLarge))
+    let attributes = [(STATUS, head.status.as_str()), (FIELDS, &(fields + &site.lines()))];
+    payload(kind, body, &attributes).or_else(|| mark(head.status, NotKept::BodyTooLarge, site))
 }
 
 /// The payload for a response that is not stored.
-pub(crate) fn mark(status: StatusCode, why: NotKept) -> Option<Arc<Payload>> {
-    payload(None, Vec::new(), [(STATUS, status.as_str()), (NOT_KEPT, why.as_str())])
+pub(crate) fn mark(status: StatusCode, why: NotKept, site: &Site) -> Option<Arc<Payload>> {
+    let lines = site.lines();
+    let mut attributes = vec![(STATUS, status.as_str()), (NOT_KEPT, why.as_str())];
+    // A mark acknowledges a webhook's delivery. Other requests get only a refusal from it.
+    attributes.extend(site.path.is_some().then_some((FIELDS, lines.as_str())));
+    payload(None, Vec::new(), &attributes)
+}
+
+/// Where the request of a record has run.
+pub(crate) fn site(payload: Option<&Payload>) -> Site {
+    let lines = payload.and_then(|payload| payload.attributes().get(FIELDS));
+    lines.map(|lines| Site::in_lines(lines)).unwrap_or_default()
 }
 
 pub(crate) fn is_mark(payload: &Payload) -> bool {
@@ -92,10 +112,10 @@ pub(crate) fn is_mark(payload: &Payload) -> bool {
 fn payload(
     kind: Option<String>,
     body: Vec<u8>,
-    attributes: [(&str, &str); 2],
+    attributes: &[(&str, &str)],
 ) -> Option<Arc<Payload>> {
     let form = [(FORM, VERSION)];
-    let attributes = form.iter().chain(&attributes);
+    let attributes = form.iter().chain(attributes);
     let attributes = attributes.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     Payload::new(kind, body, attributes.collect()).ok().map(Arc::new)
 }
@@ -122,7 +142,8 @@ fn fields(headers: &HeaderMap, has_kind: bool, left_out: &[HeaderName]) -> Optio
         let of_one_message = OF_ONE_MESSAGE.contains(name)
             || OF_ONE_CONNECTION.contains(&name.as_str())
             || named.contains(name.as_str());
-        if of_one_message || left_out.contains(name) || (has_kind && name == CONTENT_TYPE) {
+        let is_left_out = PRIVATE.contains(&name.as_str()) || left_out.contains(name);
+        if of_one_message || is_left_out || (has_kind && name == CONTENT_TYPE) {
             continue;
         }
         let value: String = value.as_bytes().iter().map(|byte| char::from(*byte)).collect();
@@ -160,7 +181,9 @@ pub(crate) fn read(payload: Option<&Payload>) -> Option<Stored> {
         let (name, value) = line.split_once(": ")?;
         let value: Option<Vec<u8>> = value.chars().map(|char| u8::try_from(char).ok()).collect();
         let name = HeaderName::from_bytes(name.as_bytes()).ok()?;
-        headers.try_append(name, HeaderValue::from_bytes(&value?).ok()?).ok()?;
+        if !PRIVATE.contains(&name.as_str()) {
+            headers.try_append(name, HeaderValue::from_bytes(&value?).ok()?).ok()?;
+        }
     }
     Some(Stored::Response(response))
 }
@@ -168,7 +191,8 @@ pub(crate) fn read(payload: Option<&Payload>) -> Option<Stored> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use http::header::SET_COOKIE;
+
+    const NOWHERE: &Site = &Site { host: None, path: None };
 
     fn head(status: u16, fields: &[(&'static str, &[u8])]) -> Parts {
         let mut response = Response::new(());
@@ -181,7 +205,7 @@ mod tests {
     }
 
     fn round(head: &Parts, body: &[u8]) -> Response<Vec<u8>> {
-        match read(write(head, body.to_vec(), &[SET_COOKIE]).as_deref()).unwrap() {
+        match read(write(head, body.to_vec(), &[], NOWHERE).as_deref()).unwrap() {
             Stored::Response(response) => response,
             Stored::NotKept(status) => panic!("{status:?} is not kept"),
         }
@@ -207,14 +231,14 @@ mod tests {
     #[test]
     fn the_stored_form_is_the_same_in_every_version() {
         let fields: [(&str, &[u8]); 2] = [("content-type", b"text/plain"), ("location", b"/p/1")];
-        let payload = write(&head(201, &fields), b"paid".to_vec(), &[]).unwrap();
+        let payload = write(&head(201, &fields), b"paid".to_vec(), &[], NOWHERE).unwrap();
         assert_eq!(payload.kind(), Some("text/plain"));
         assert_eq!(payload.body(), b"paid");
         let attributes =
             [("fields", "location: /p/1\n"), ("http-response", "1"), ("status", "201")];
         let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(payload.attributes(), &attributes.into());
-        let marked = mark(StatusCode::CREATED, NotKept::BodyTooLarge).unwrap();
+        let marked = mark(StatusCode::CREATED, NotKept::BodyTooLarge, NOWHERE).unwrap();
         let attributes =
             [("http-response", "1"), ("not-kept", "body-too-large"), ("status", "201")];
         let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -252,15 +276,31 @@ mod tests {
     fn more_than_a_record_takes_is_marked() {
         let large = [b'x'; 8 * 1024];
         let head = head(201, &[("x-a", &large), ("x-b", &large)]);
-        let too_many = write(&head, Vec::new(), &[]).unwrap();
+        let too_many = write(&head, Vec::new(), &[], NOWHERE).unwrap();
         assert_eq!(too_many.attributes()[NOT_KEPT], "fields-too-large");
         let body = vec![0; tenure_state_machine::limits::BODY_BYTES + 1];
-        let too_large = write(&self::head(201, &[]), body, &[]).unwrap();
+        let too_large = write(&self::head(201, &[]), body, &[], NOWHERE).unwrap();
         assert_eq!(too_large.attributes()[NOT_KEPT], "body-too-large");
         for payload in [too_many, too_large] {
             let read = read(Some(&payload));
             assert!(matches!(read, Some(Stored::NotKept(Some(StatusCode::CREATED)))), "{read:?}");
         }
+    }
+
+    #[test]
+    fn the_longest_host_name_fits_behind_the_largest_fields() {
+        let value = vec![b'x'; FIELDS_BYTES - "x-a: \n".len()];
+        let own = Site { host: Some("a".repeat(200)), path: None };
+        let payload = write(&head(201, &[("x-a", &value)]), Vec::new(), &[], &own).unwrap();
+        assert!(!is_mark(&payload) && payload.attributes()[FIELDS].ends_with("aa\n"));
+        assert_eq!(site(Some(&payload)), own);
+    }
+
+    #[test]
+    fn a_cookie_that_an_earlier_version_has_stored_is_not_replayed() {
+        let stored = payload(None, Vec::new(), &[(STATUS, "200"), (FIELDS, "set-cookie: a=b\n")]);
+        let read = read(stored.as_deref());
+        assert!(matches!(&read, Some(Stored::Response(it)) if it.headers().is_empty()), "{read:?}");
     }
 
     #[test]

@@ -119,10 +119,10 @@ pub struct Config {
     /// The build that the node reports in its status, its metrics and its handshakes.
     pub build: &'static str,
     /// As the leader, it promotes healthy learners until there are this many voters. Only learners
-    /// that have this setting themselves are promoted.
+    /// that have this setting themselves are promoted. A new cluster grants no lease before that.
     pub voters: Option<NonZeroU32>,
-    /// As the leader of a new cluster, it grants no lease until the cluster has all its `voters`.
-    pub wait_for_voters: bool,
+    /// As one of the first nodes, it begins a cluster only when an administrator orders that.
+    pub awaits_creation: bool,
     /// RPC addresses at which it looks for a split while the cluster has fewer than `voters`.
     pub expected_peers: Vec<String>,
     /// As the leader, it commits an empty entry after this time without another one, so that a restart
@@ -177,7 +177,7 @@ impl Default for Config {
             history: false,
             build: env!("CARGO_PKG_VERSION"),
             voters: None,
-            wait_for_voters: false,
+            awaits_creation: false,
             expected_peers: Vec::new(),
             idle_tick: Duration::ZERO,
             expire_in_outages: false,

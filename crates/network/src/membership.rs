@@ -2,5 +2,6 @@
 
 pub(crate) mod changes;
 pub(crate) mod copies;
+pub(crate) mod creation;
 pub(crate) mod enter;
 pub(crate) mod newcomer;

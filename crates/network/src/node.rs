@@ -1,6 +1,5 @@
 //! Starts and stops the [`parts`] of a node and its [`tasks`] in the right order.
 
-mod cut_off;
 mod enter;
 mod failover;
 mod joint;

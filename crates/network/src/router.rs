@@ -39,7 +39,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::autopilot::stalls::Stalls;
+use crate::autopilot::board::Board;
 use crate::leader::LeaderService;
 use crate::leader::gate::Gate;
 use crate::leader::load::Loader;
@@ -55,6 +55,9 @@ use crate::router::forward::Forwarder;
 use crate::router::monitor::Monitor;
 use crate::router::oversized::ResultLimits;
 
+/// The shortest silence after which a node in several regions stops naming its leader.
+const UNHEARD: Duration = Duration::from_millis(1500);
+
 /// Answers all requests that arrive at this node.
 #[derive(Debug)]
 pub(crate) struct Router {
@@ -66,10 +69,8 @@ pub(crate) struct Router {
     pub(crate) bound: Arc<Bound>,
     pub(crate) members: Members,
     pub(crate) forwarder: Forwarder,
-    pub(crate) stalls: Stalls,
+    pub(crate) board: Arc<Board>,
     pub(crate) roles: watch::Receiver<Roles>,
-    /// Whether the other regions follow a leader that this node cannot reach.
-    pub(crate) cut_off: watch::Sender<bool>,
     /// Whether the members may be in several regions.
     pub(crate) spans_regions: bool,
     pub(crate) monitor: Monitor,
@@ -101,9 +102,25 @@ pub(crate) struct Answered {
 }
 
 impl Router {
-    /// The leader, if it is another node. A node that is cut off does not know who leads.
+    /// The leader, if it is another node.
     pub(crate) fn other_leader(&self) -> Option<NodeAddress> {
-        self.roles.borrow().other_leader.clone().filter(|_| !*self.cut_off.borrow())
+        self.roles.borrow().other_leader.clone()
+    }
+
+    /// The other leader that responses name. Across regions, a node that does not hear it names none,
+    /// so that the clients that have left this node do not return yet.
+    pub(crate) fn named_leader(&self) -> Option<NodeAddress> {
+        let limit = UNHEARD.max(self.members.heartbeat * 3);
+        self.other_leader().filter(|_| {
+            !self.spans_regions
+                || self.members.dialler.time.silence().is_some_and(|silence| silence < limit)
+                || self.board.has_heard_other_leader(limit)
+        })
+    }
+
+    /// Whether this node follows a leader that it does not hear.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.other_leader().is_some() && self.named_leader().is_none()
     }
 
     /// Admits a request and answers it.

@@ -166,9 +166,9 @@ impl Security {
         Authority::Client(credential)
     }
 
-    /// Begins a connection to the HTTP port.
-    pub(crate) async fn accept_http(&self, socket: Socket) -> io::Result<Socket> {
-        let Self::Secured { tls, .. } = self else { return Ok(socket) };
+    /// Begins a connection to the HTTP port. Also returns whether it has a node's certificate.
+    pub(crate) async fn accept_http(&self, socket: Socket) -> io::Result<(Socket, bool)> {
+        let Self::Secured { tls, .. } = self else { return Ok((socket, false)) };
         match tls.accept_http(socket).await {
             Ok(accepted) => Ok(accepted),
             Err(NotAccepted::Failed(error)) => Err(error),

@@ -6,20 +6,23 @@ use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Request, Response};
 use tenure_client::{Client, ClientTls, Invalid};
-use tenure_idempotency::{IDEMPOTENT_REPLAYED, IdempotencyLayer, Idempotent, Refusal};
+use tenure_idempotency::{
+    DeliveryPath, IDEMPOTENT_REPLAYED, IdempotencyLayer, Idempotent, Refusal,
+    is_placeholder_principal,
+};
 use tokio::time::Instant;
 use tower_layer::Layer as _;
 use tower_service::Service as _;
 use tracing::warn;
 
 use crate::body::Body;
-use crate::delivery::{Receiver, acknowledge};
-use crate::forward::{Forward, Ran, redirects_to};
+use crate::delivery::{Receiver, SslCheck, acknowledge};
+use crate::forward::{Forward, Ran, overdue, redirects_to};
 use crate::hourly::Hourly;
 use crate::metrics::Metrics;
 use crate::principal::{Authenticator, Identity};
 use crate::problem::Problem;
-use crate::routes::Pattern;
+use crate::routes::{self, Pattern};
 use crate::settings::{Mode, Route};
 use crate::upstream::Upstream;
 
@@ -54,6 +57,7 @@ pub(crate) struct Covered {
     pub(crate) key_header: HeaderName,
     separate_by: Vec<HeaderName>,
     is_optional: bool,
+    timeout: Duration,
     /// Where requests without a principal go, if they may pass through.
     anonymous: Option<Upstream>,
     /// Limits the warnings of anonymous requests that have a key.
@@ -85,7 +89,9 @@ impl Covered {
         } = route;
         let (path, has_placeholder) = (pattern.path(), pattern.has_placeholder());
         let sender = |parts: &Parts| parts.extensions.get().map(|Sender(name)| name.clone());
+        let template = path.clone();
         let builder = IdempotencyLayer::builder(client, route.service, sender)
+            .route(move |_| Some(template.clone()))
             .header(key_header.clone())
             .buffer_unstored()
             .retry_if(move |head| {
@@ -99,6 +105,7 @@ impl Covered {
             .wait(route.wait)
             .request_limit(route.max_body)
             .running_limit(route.max_running);
+        let builder = if route.allows_any_host { builder.any_host() } else { builder };
         let (verifier, builder) = match route.mode {
             Mode::PassThrough => return Ok(None),
             Mode::Key(principal) => {
@@ -123,6 +130,7 @@ impl Covered {
             key_header,
             separate_by,
             is_optional,
+            timeout: route.timeout,
             anonymous,
             anonymous_warning: Hourly::default(),
             layer,
@@ -153,6 +161,7 @@ impl Covered {
             Some(refusal) => refusal.code,
             None if response.extensions().get::<Ran>().is_some() => "ran",
             None if response.extensions().get::<Anonymous>().is_some() => "anonymous",
+            None if response.extensions().get::<SslCheck>().is_some() => "ssl_check",
             None if response.headers().contains_key(IDEMPOTENT_REPLAYED) => "replayed",
             None => "auth_refused",
         };
@@ -169,16 +178,22 @@ impl Covered {
         let deadline = Instant::now() + BODY;
         let identity = authenticator.identify(&parts).await.map_err(Problem::response)?;
         if let Some(upstream) = self.anonymous.as_ref().filter(|_| identity.is_anonymous()) {
+            // An authentication service that refuses the credentials has seen them.
+            let is_missed = matches!(identity, Identity::Anonymous)
+                && parts.headers.contains_key(&self.key_header);
             drop(identity);
+            if is_missed && let Some(refusal) = Refusal::unauthenticated(&parts.headers) {
+                return Err(refusal.into_response().map(Body::from));
+            }
             return self.pass_anonymous(upstream, Request::from_parts(parts, body)).await;
         }
         match identity {
-            Identity::Known(principal) => {
+            Identity::Known(principal) if !is_placeholder_principal(&principal) => {
                 parts.extensions.insert(self.sender(principal, &parts.headers));
             }
             Identity::Refused(response) => return Err(*response),
             // The layer refuses the request.
-            Identity::Anonymous | Identity::Unreadable => {}
+            Identity::Known(_) | Identity::Anonymous | Identity::Unreadable => {}
         }
         let response = self.run_once(Request::from_parts(parts, body.until(deadline))).await;
         // What is left is too large to be stored, so nobody could have it if it were cut off.
@@ -226,7 +241,8 @@ impl Covered {
         let endpoint = if self.has_placeholder { parts.uri.path() } else { &self.path };
         parts.extensions.insert(self.sender(endpoint.to_owned(), &parts.headers));
         parts.extensions.insert(DeliveryId(id));
-        Ok(acknowledge(self.run_once(Request::from_parts(parts, body.into())).await).await)
+        parts.extensions.insert(DeliveryPath(routes::normalized(parts.uri.path())));
+        Ok(self.run_once(Request::from_parts(parts, body.into())).await)
     }
 
     /// Records hold the hash of this text. No field has a line break, so different senders differ.
@@ -243,9 +259,21 @@ impl Covered {
         Sender(principal)
     }
 
-    async fn run_once(&self, request: Request<Body>) -> Response<Body> {
-        let Ok(response) = self.service.clone().call(request).await;
-        response.map(Body::new)
+    /// After a timeout, the layer continues without its caller, and stores the late response.
+    async fn run_once(&self, mut request: Request<Body>) -> Response<Body> {
+        let overdue = overdue(&mut request, self.timeout);
+        let answered = async {
+            let Ok(response) = self.service.clone().call(request).await;
+            match self.verifier {
+                Verifier::Key(_) => response.map(Body::new),
+                Verifier::Webhook(_) => acknowledge(response.map(Body::new)).await,
+            }
+        };
+        tokio::select! {
+            biased;
+            response = answered => response,
+            () = overdue => Problem::UpstreamTimeout.response(),
+        }
     }
 }
 

@@ -22,6 +22,10 @@ const LARGE_BODIES: usize = 32;
 /// Most refusals that a route logs in a second. The metrics count them all.
 const WARNINGS: u32 = 10;
 
+/// Marks the proxy's response to Slack's check of its certificate.
+#[derive(Debug, Clone)]
+pub(crate) struct SslCheck;
+
 /// Reads and verifies the deliveries of a route.
 #[derive(Debug)]
 pub(crate) struct Receiver {
@@ -55,6 +59,11 @@ impl Receiver {
             layer.name_of(&self.route, &id).map_err(|_| Problem::DeliveryIdMissing)?;
             Ok(id)
         });
+        if id.is_err() && self.webhook.is_ssl_check(&body) {
+            let mut response = Response::new(Body::from(Bytes::new()));
+            response.extensions_mut().insert(SslCheck);
+            return Err(response);
+        }
         Ok((id.map_err(|problem| self.refuse(problem.refusal()))?, body))
     }
 

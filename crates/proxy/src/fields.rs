@@ -165,7 +165,7 @@ pub(crate) fn add_lease(fields: &mut HeaderMap, lease: &LeaseHandle) {
         fields.insert(RECORD, record);
     }
     fields.insert(TOKEN, lease.token().get().into());
-    if lease.may_have_run() {
+    if lease.peek_may_have_run() {
         fields.insert(TOOK_OVER, HeaderValue::from_static("true"));
     }
 }

@@ -25,7 +25,7 @@
 //! - Nothing is acquired or replayed before the caller is authenticated, or the signature of
 //!   a delivery is verified.
 //! - Once a byte of a request may have reached the upstream, only the upstream's own answer
-//!   can release the lease. After a timeout or a reset the lease is kept.
+//!   can release the lease. After a reset, or after ten timeouts, the lease is left to expire.
 
 mod admin;
 mod body;

@@ -258,6 +258,35 @@ pub(crate) fn find<'a, T>(
     Ok(Vec::from_iter(chosen.ok_or(Problem::PathAmbiguous)?))
 }
 
+/// As [`find`], for a request that can carry an event. If a delivery to its path needs a signature, so
+/// does the request, whatever its method, unless a route within the signed one covers that method.
+pub(crate) fn find_guarded<'a, T>(
+    routes: &'a [Entry<T>],
+    method: &Method,
+    path: &str,
+) -> Result<Vec<&'a Entry<T>>, Problem> {
+    let found = find(routes, method, path)?;
+    let mut guards = Vec::new();
+    for route @ (signed, _) in routes.iter().filter(|(pattern, _)| pattern.kind == Kind::Signed) {
+        let is_decided = signed.method(method).is_some()
+            || found.first().is_some_and(|(own, _)| own.is_within(signed));
+        let Some(delivery) = signed.methods.first().filter(|_| !is_decided) else { continue };
+        match find(routes, delivery, path) {
+            Ok(winners) => guards.extend(winners.into_iter().find(|it| std::ptr::eq(*it, route))),
+            Err(problem) if signed.matches(&Path::read(path).segments, true) => {
+                return Err(problem);
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(if guards.is_empty() { found } else { guards })
+}
+
+/// A path in a form that does not depend on how it was written.
+pub(crate) fn normalized(path: &str) -> String {
+    format!("/{}", Path::read(path).segments.join("/"))
+}
+
 /// The route that lies within all the others, if there are any routes. `None` if they disagree.
 fn narrowest<T>(mut routes: Vec<&Entry<T>>) -> Option<Option<&Entry<T>>> {
     routes.sort_by_key(|(pattern, _)| pattern.rank_without_scripts());
@@ -303,6 +332,33 @@ mod tests {
             (["$/", "$/b"], "/b", &["$/b"]),
         ] {
             assert_eq!(all_found(&routes, path).unwrap(), expected, "{routes:?} {path}");
+        }
+    }
+
+    #[test]
+    fn a_signed_route_guards_the_methods_that_it_does_not_deduplicate() {
+        let route =
+            |method: Method, path, kind| (Pattern::new(&[method], path, kind).unwrap(), path);
+        let routes = [
+            route(Method::DELETE, "/", Kind::Keyed),
+            route(Method::POST, "/hooks", Kind::Signed),
+            route(Method::POST, "/hooks/admin", Kind::Keyed),
+            route(Method::DELETE, "/hooks/own", Kind::Exception),
+        ];
+        for (path, expected) in [
+            ("/hooks/1", "/hooks"),
+            ("/index.php/hooks", "/hooks"),
+            ("/x/../hooks", "/hooks"),
+            ("/hooks/Admin", "/hooks"),
+            ("/hooks/admin", "/"),
+            ("/hooks/own", "/hooks/own"),
+            ("/orders", "/"),
+        ] {
+            assert_eq!(
+                find_guarded(&routes, &Method::DELETE, path).unwrap()[0].1,
+                expected,
+                "{path}"
+            );
         }
     }
 

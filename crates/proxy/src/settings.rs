@@ -72,13 +72,15 @@ pub struct Route {
     pub is_optional: bool,
     /// Whether a request without a principal passes through unprotected, instead of being refused.
     pub allows_anonymous: bool,
+    /// Whether a response is replayed under other host names than that of its request.
+    pub allows_any_host: bool,
     /// How long a retry waits after this process has died, or after an unknown outcome.
     pub lease: Duration,
     /// How long a response is kept.
     pub ttl: Duration,
     /// How long a duplicate waits for the first response.
     pub wait: Duration,
-    /// Time for the upstream's whole response.
+    /// How long a caller waits for the upstream's whole response. The proxy waits ten times as long.
     pub timeout: Duration,
     /// Whether a request continues when no heartbeat succeeds, until the cluster refuses its token.
     pub survives_outage: bool,
@@ -123,11 +125,12 @@ impl Route {
             path: "/".to_owned(),
             is_optional: false,
             allows_anonymous: false,
+            allows_any_host: false,
             lease: Duration::from_millis(LEASE_MS),
             ttl,
             wait,
             timeout: Duration::from_secs(60),
-            survives_outage: false,
+            survives_outage: true,
             max_body,
             max_running: RUNNING,
             key_header: IDEMPOTENCY_KEY,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use http::header::HOST;
 use http::{HeaderValue, Method, Request};
+use http_body::Body as _;
 use tenure_client::{Client, Invalid};
 use tokio_util::sync::CancellationToken;
 
@@ -107,12 +108,16 @@ impl Table {
             request.headers_mut().insert(HOST, host);
         }
         let upgrade = fields::inbound(request.headers_mut(), caller);
-        let found = routes::find(&self.routes, request.method(), request.uri().path())?;
+        let is_read = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method())
+            && request.body().is_end_stream();
+        let find = if is_read { routes::find } else { routes::find_guarded };
+        let found = find(&self.routes, request.method(), request.uri().path())?;
         if let [(pattern, Some(covered)), others @ ..] = found.as_slice()
-            && let Some(method) = pattern.method(request.method())
             && !covered.lets_pass(request.headers())
         {
-            *request.method_mut() = method.clone();
+            if let Some(method) = pattern.method(request.method()) {
+                *request.method_mut() = method.clone();
+            }
             let others = others.iter().filter_map(|(_, covered)| covered.as_ref());
             return Ok(Way::Covered(covered, others.collect()));
         }

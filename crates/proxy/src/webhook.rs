@@ -6,7 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use base64::alphabet;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use data_encoding::HEXLOWER_PERMISSIVE;
 use http::{HeaderMap, HeaderName};
 use tenure_client::Invalid;
@@ -148,7 +149,7 @@ impl Webhook {
         let hash = if let Scheme::Hmac { hash, .. } = scheme { hash } else { Hash::Sha256 };
         let key = |secret: &String| {
             let bytes = match scheme {
-                Scheme::Standard => Encoding::Base64.decode(secret.trim_start_matches("whsec_")),
+                Scheme::Standard => standard_secret(secret),
                 // Two secrets on one line would be a third, which nobody has.
                 Scheme::Stripe => {
                     (secret.rfind("whsec_") == Some(0)).then(|| secret.as_bytes().to_vec())
@@ -191,6 +192,12 @@ impl Webhook {
             return Err(Problem::SignatureExpired);
         }
         self.key(fields, body).ok_or(Problem::DeliveryIdMissing)
+    }
+
+    /// Whether this is the form with which Slack checks a certificate. Slack does not sign it.
+    pub(crate) fn is_ssl_check(&self, body: &[u8]) -> bool {
+        matches!(self.scheme, Scheme::Slack)
+            && body.split(|byte| *byte == b'&').any(|pair| pair == b"ssl_check=1")
     }
 
     fn claim<'a>(&self, fields: &'a HeaderMap) -> Option<Claim<'a>> {
@@ -266,6 +273,15 @@ impl Webhook {
             }
         }
     }
+}
+
+/// Secrets that are made of random characters have unused bits that are set. The reference library
+/// ignores those bits.
+fn standard_secret(secret: &str) -> Option<Vec<u8>> {
+    let text = secret.trim_start_matches("whsec_").trim_end_matches('=');
+    let config = NO_PAD.with_decode_allow_trailing_bits(true);
+    let decode = |alphabet| GeneralPurpose::new(alphabet, config).decode(text).ok();
+    decode(&alphabet::STANDARD).or_else(|| decode(&alphabet::URL_SAFE))
 }
 
 /// The id, the time and the signatures, all under one set of names: the key must be the signed id.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tenure_state_machine::{Acquire, Attempt, Command, Name, Record, State, Token, time};
 
-use self::line::{Acquirer, Line, Rank};
+use self::line::{Acquirer, Line, Rank, process_of};
 pub use self::line::{Turn, Watcher};
 use crate::proposal::Reservation;
 use crate::recent::Recent;
@@ -154,10 +154,9 @@ impl<W: Clone> Waiters<W> {
         // An abandoned lease ends where it began, and its holder was alive.
         let has_run_out =
             time::has_passed(lease_until_ms, now_ms) && lease_until_ms != record.acquired_ms;
-        if has_run_out && !record.is_manual() && !record.holder.as_str().is_empty() {
-            self.with(name, |line, woken| {
-                line.dismiss_holder(&record.holder, lease_until_ms, woken)
-            });
+        let process = process_of(&record.holder);
+        if has_run_out && !record.is_manual() && !process.is_empty() {
+            self.with(name, |line, woken| line.dismiss_holder(process, lease_until_ms, woken));
         }
     }
 

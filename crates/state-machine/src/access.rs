@@ -18,8 +18,9 @@
 //! - A refused change changes nothing.
 //! - Sending the same creation or rotation again changes nothing and is no error.
 //! - From cluster version 9, a revocation or a rotation leaves a tombstone for each secret that
-//!   it ends, and [`Access::declare`] refuses such a secret. Tombstones are not credentials. Over their
-//!   limit, those of rotations with an overlap are evicted first, and then the oldest.
+//!   it ends, and [`Access::declare`] refuses such a secret. From version 11, so does an expiry.
+//!   Tombstones are not credentials. Over their limit, those of expiries and of rotations with an
+//!   overlap are evicted first, and then the oldest.
 
 mod change;
 mod declare;

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Access, AccessChange};
+use crate::access::{Access, AccessChange, ScopePattern};
 use crate::answer::{Answer, Answers, Completion, LeaseLost, Replay, TookOver};
 use crate::command::{Acquire, Command, Complete, Entry, Erase, EraseMany, Extend, Purge, Release};
 use crate::limits::TTL_DEFAULT_MS;
 use crate::name::Name;
 use crate::name_key::NameKey;
-use crate::policy::{NEVER_MS, Policies, UNTIL_TAKEN_MS};
+use crate::policy::{NEVER_MS, Policies, SetPolicy, UNTIL_TAKEN_MS};
 use crate::quota::Quotas;
 use crate::record::{Record, State, visible};
 use crate::store::Store;
@@ -53,6 +53,11 @@ pub struct Counters {
 }
 
 impl Counters {
+    /// Whether a record that is acquired in this scope now needs an operator when its lease expires.
+    pub(crate) fn is_manual(&self, scope: &str) -> bool {
+        self.policies.is_manual(scope, self.version)
+    }
+
     /// One more than every token before it.
     pub(crate) fn next_token(&mut self) -> Token {
         let token = Token::after(self.last_token);
@@ -122,12 +127,8 @@ fn apply_command<S: Store>(
         Command::All(all) => all::apply(counters, store, all),
         Command::HandOver(held) => apply_hand_over(counters, store, held),
         Command::Abandon(held) => apply_abandon(counters.clock_ms, store, held),
-        Command::Policy(policy) => {
-            Ok(Answer::Policy { is_set: Arc::make_mut(&mut counters.policies).set_scope(policy) })
-        }
-        Command::PrefixPolicy(policy) => {
-            Ok(Answer::Policy { is_set: Arc::make_mut(&mut counters.policies).set_prefix(policy) })
-        }
+        Command::Policy(policy) => Ok(apply_policy(counters, ScopePattern::Exact, policy)),
+        Command::PrefixPolicy(policy) => Ok(apply_policy(counters, ScopePattern::Prefix, policy)),
         Command::Purge(purge) => apply_purge(counters, store, purge),
         Command::Erase(erase) => apply_erase(counters, store, erase),
         Command::EraseMany(erase) => apply_erase_many(counters, store, erase),
@@ -157,6 +158,16 @@ fn apply_command<S: Store>(
             Ok(Answer::Noted)
         }
     }
+}
+
+fn apply_policy(
+    counters: &mut Counters,
+    pattern: fn(String) -> ScopePattern,
+    policy: &SetPolicy,
+) -> Answer {
+    let policies = Arc::make_mut(&mut counters.policies);
+    let is_set = policies.set(pattern(policy.scope.clone()), policy.steal, counters.version);
+    Answer::Policy { is_set }
 }
 
 fn apply_access(counters: &mut Counters, change: &AccessChange) -> Answer {
@@ -294,7 +305,7 @@ fn grant<S: Store>(
         "one holder: token {token} replaces a result, or a lease that still holds"
     );
     let lease_until_ms = time::after(clock_ms, acquire.lease_ms);
-    let ttl_until_ms = match counters.policies.is_manual(name.scope()) {
+    let ttl_until_ms = match counters.is_manual(name.scope()) {
         true => NEVER_MS,
         false => time::after(clock_ms, acquire.ttl_ms),
     };
@@ -481,7 +492,7 @@ fn apply_hand_over<S: Store>(
         Held::Mine { record, ttl_ms } => {
             let token = counters.next_token();
             let Ok(attempt) = Attempt::new("handed over") else { unreachable!() };
-            let is_manual = record.is_kept() || counters.policies.is_manual(seen.name.scope());
+            let is_manual = record.is_kept() || counters.is_manual(seen.name.scope());
             let ttl_until_ms = match is_manual && counters.version >= ClusterVersion(6) {
                 true => UNTIL_TAKEN_MS,
                 false => trace_until_ms(clock_ms, ttl_ms),

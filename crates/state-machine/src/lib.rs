@@ -142,7 +142,7 @@ pub use command::{
 };
 pub use incarnation::{Founding, Incarnation, Reached};
 pub use invalid::Invalid;
-pub use name::{Name, check_scope};
+pub use name::{HASH_CHARS, Name, check_scope, service_of};
 pub use name_key::NameKey;
 pub use payload::Payload;
 pub use quota::Quotas;

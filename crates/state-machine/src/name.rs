@@ -138,6 +138,18 @@ pub fn check_scope(scope: &str) -> Result<(), Invalid> {
     Ok(())
 }
 
+/// The length of a principal's hash in a scope.
+pub const HASH_CHARS: usize = 64;
+
+/// The service of a scope of the form `SERVICE.HASH`, in which the proxy and the middleware keep one
+/// principal's records.
+#[must_use]
+pub fn service_of(scope: &str) -> Option<&str> {
+    let (service, hash) = scope.rsplit_once('.')?;
+    (hash.len() == HASH_CHARS && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .then_some(service)
+}
+
 fn check(field: &'static str, text: &str, max: usize) -> Result<(), Invalid> {
     if is_plain(text.as_bytes(), max) {
         return Ok(());

@@ -17,6 +17,7 @@
 //! log entry depends on it, so apply need not know it.
 
 mod epoch;
+mod holds;
 
 use std::collections::BTreeMap;
 
@@ -27,10 +28,10 @@ use crate::name::Name;
 use crate::policy::NEVER_MS;
 use crate::record::{Record, State, visible};
 use crate::text::Attempt;
-use crate::time;
 pub use crate::token::TOKEN_FLOOR_MAX;
 use crate::token::Token;
 pub use epoch::Epoch;
+pub use holds::{HOLD_CAP_MS, Hold, Holds, ScopeHolds};
 
 /// Checks a token with which a cluster is to begin.
 ///
@@ -48,7 +49,7 @@ pub fn check_floor(floor: u64) -> Result<u64, Invalid> {
 #[derive(Debug)]
 pub struct Successor {
     counters: Counters,
-    held_until_ms: u64,
+    holds: Holds,
     secret: u128,
     /// The fresh token for each old one that held a record.
     tokens: BTreeMap<Token, Token>,
@@ -59,10 +60,10 @@ impl Successor {
     /// Begins with the counters of the old state. `last_token` is that of the [`Epoch`].
     /// `secret` must be random: it keeps the new attempts from being guessed.
     #[must_use]
-    pub fn new(old: Counters, last_token: u64, hold_ms: u64, secret: u128) -> Self {
-        let held_until_ms = time::after(old.clock_ms, hold_ms);
+    pub fn new(old: Counters, last_token: u64, hold: Hold, secret: u128) -> Self {
+        let holds = Holds::new(hold, old.clock_ms);
         let counters = Counters { last_token, ..old };
-        Self { counters, held_until_ms, secret, tokens: BTreeMap::new(), held: 0 }
+        Self { counters, holds, secret, tokens: BTreeMap::new(), held: 0 }
     }
 
     /// How many of the records so far were IN_PROGRESS.
@@ -71,10 +72,10 @@ impl Successor {
         self.held
     }
 
-    /// The end of the hold, in milliseconds of cluster time.
+    /// The holds, by the records so far.
     #[must_use]
-    pub fn held_until_ms(&self) -> u64 {
-        self.held_until_ms
+    pub fn holds(&self) -> &Holds {
+        &self.holds
     }
 
     /// The record as the new cluster keeps it. A purgeable record stays as it is, because it is
@@ -84,8 +85,9 @@ impl Successor {
         if visible(Some(&record), self.counters.clock_ms).is_none() {
             return record;
         }
+        self.holds.note(name, &record);
         // The old cluster may have used the hand-over after the backup. An operator decides again.
-        let is_manual = record.is_lease_ended() && self.counters.policies.is_manual(name.scope());
+        let is_manual = record.is_lease_ended() && self.counters.is_manual(name.scope());
         if let State::InProgress { attempt, lease_until_ms, ttl_until_ms, .. } = &mut record.state {
             if is_manual {
                 *ttl_until_ms = NEVER_MS;
@@ -97,7 +99,7 @@ impl Successor {
             let after = record.token.get();
             self.counters.quotas.changed(name, Some(before), Some(after));
             *attempt = unknown_attempt(self.secret, record.token.get());
-            *lease_until_ms = (*lease_until_ms).max(self.held_until_ms);
+            *lease_until_ms = (*lease_until_ms).max(self.holds.until_ms());
         }
         record
     }
@@ -167,7 +169,7 @@ mod tests {
 
     fn succeeded((counters, store): &(Counters, MemoryStore)) -> (Counters, MemoryStore) {
         let last = Epoch::after(counters, 1, 0, 0).unwrap().last_token;
-        let mut successor = Successor::new(counters.clone(), last, HOLD_MS, 7);
+        let mut successor = Successor::new(counters.clone(), last, Hold::Exactly(HOLD_MS), 7);
         let mut new = MemoryStore::default();
         for (name, record) in store.records() {
             let Ok(()) = new.replace(name, None, Some(successor.record(name, record.clone())));

@@ -41,7 +41,7 @@ const WITH_QUOTAS: u8 = 5;
 /// The format version of the first chunk if it also contains steal policies. Then there may be no
 /// quotas.
 const WITH_POLICIES: u8 = 6;
-/// The format version of the first chunk if some of its steal policies are of prefixes.
+/// The format version of the first chunk if some of its steal policies are prefixes or exceptions.
 const WITH_PREFIXES: u8 = 7;
 /// The format version of the first chunk if it also contains tombstones. There is no format 8.
 const WITH_TOMBSTONES: u8 = 9;
@@ -100,7 +100,7 @@ impl<F: FnMut(&[u8])> Writer<F> {
         let sealed = if !access.tombstones().is_empty() {
             let all = (counters, version, access, name_key, quotas, policies, access.tombstones());
             codec::seal(WITH_TOMBSTONES, &all)?
-        } else if policies.has_prefixes() {
+        } else if !policies.are_only_manual_scopes() {
             codec::seal(WITH_PREFIXES, &(counters, version, access, name_key, quotas, policies))?
         } else if !manual.is_empty() {
             codec::seal(WITH_POLICIES, &(counters, version, access, name_key, quotas, manual))?
@@ -312,7 +312,7 @@ fn restore_counters(header: &[u8]) -> Result<Counters, RestoreError> {
             // A map is read in any order, and is written in only one.
             let is_canonical = codec::seal(WITH_PREFIXES, &read).is_ok_and(|again| again == header);
             let (counters, version, access, name_key, quotas, policies) = read;
-            if !is_canonical || !policies.has_prefixes() {
+            if !is_canonical || policies.are_only_manual_scopes() {
                 return Err(RestoreError::Order);
             }
             let quotas = restore_quotas(quotas)?;

@@ -259,13 +259,16 @@ fn every_walk_agrees_with_a_naive_list() {
         let (mut known, mut now): (Vec<Known>, u64) = (Vec::new(), 0);
         // Each secret that was ever revoked or replaced, and not made current again.
         let mut ended = BTreeSet::new();
+        // The expired credentials that no change has removed yet.
+        let mut expired: Vec<Known> = Vec::new();
         let finalized_at = rng.random_range(0..200);
         for step in 0..200 {
             let has_tombstones = step >= finalized_at;
-            let version = if has_tombstones { Tombstones::SINCE } else { ClusterVersion(8) };
+            let finalized = [Tombstones::SINCE, Tombstones::EXPIRED_SINCE][usize::from(seed > 30)];
+            let version = if has_tombstones { finalized } else { ClusterVersion(8) };
             (counters.version, replica.version) = (version, version);
             now += rng.random_range(0..4);
-            known.retain(|one| one.expires.is_none_or(|end| now < end));
+            expired.extend(known.extract_if(.., |one| one.expires.is_some_and(|end| now >= end)));
             let id = ["a", "b", "c"][rng.random_range(0..3)];
             let secret = rng.random_range(0..6);
             let span = rng.random_range(0..20);
@@ -321,6 +324,11 @@ fn every_walk_agrees_with_a_naive_list() {
                     (next, expected)
                 }
             };
+            for one in expired.extract_if(.., |_| expected.is_ok()) {
+                if version >= Tombstones::EXPIRED_SINCE {
+                    ended.extend(one.secrets.iter().map(|(secret, _)| (one.id, *secret)));
+                }
+            }
             let current = secrets_of(&known).pop();
             if has_tombstones && current != before.last().copied() {
                 ended.extend(before.iter().map(|secret| (id, *secret)));
@@ -345,9 +353,12 @@ fn every_walk_agrees_with_a_naive_list() {
                     });
                     let grants = counters.access.grants(Some(&principal(id, secret)), now);
                     assert_eq!(grants.is_some(), valid, "seed {seed}, step {step}: {id} {secret}");
+                    let has_expired = expired
+                        .iter()
+                        .any(|one| one.id == id && one.secrets.last().unwrap().0 == secret);
                     assert_eq!(
                         needs_reinstating(&counters, principal(id, secret)),
-                        !valid && ended.contains(&(id, secret)),
+                        !valid && (has_expired || ended.contains(&(id, secret))),
                         "seed {seed}, step {step}: {id} {secret}"
                     );
                 }

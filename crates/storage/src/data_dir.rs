@@ -14,6 +14,9 @@ pub(crate) const LOCK: &str = "LOCK";
 pub(crate) const DAMAGED: &str = "DAMAGED";
 /// A file in the log that marks it as having lost a file, until its memtables are flushed.
 pub(crate) const UNSAVED: &str = "UNSAVED";
+/// How the name of a file in the log begins that marks one of its `*.log` files as having a synced
+/// record. That file's number follows.
+pub(crate) const WRITTEN: &str = "WRITTEN-";
 /// A file that lists the tables and blob files for which the system has returned an I/O error.
 pub(crate) const IO_ERRORS: &str = "IO_ERRORS";
 /// A directory with a file for each later incarnation that the node has met, named after it.

@@ -29,6 +29,7 @@ use parking_lot::{Mutex, RwLock};
 use tenure_state_machine::access::Access;
 use tenure_state_machine::placement::Placement;
 use tenure_state_machine::policy::Policies;
+use tenure_state_machine::restore::ScopeHolds;
 use tenure_state_machine::{ClusterVersion, Founding, NameKey, Quotas, snapshot, time};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
@@ -301,6 +302,14 @@ impl StateStore {
     pub fn held_until_ms(&self) -> Option<u64> {
         let meta = &self.shared.live.read().meta;
         meta.held_until_ms.filter(|until_ms| !time::has_passed(*until_ms, meta.counters.clock_ms))
+    }
+
+    /// The scopes that are held for longer than that. None once all their holds have ended.
+    #[must_use]
+    pub fn scope_holds(&self) -> Option<Arc<ScopeHolds>> {
+        let meta = &self.shared.live.read().meta;
+        let has_ended = time::has_passed(meta.scope_holds.last_ms(), meta.counters.clock_ms);
+        (!has_ended).then(|| Arc::clone(&meta.scope_holds))
     }
 
     /// An incarnation in the log that is not applied yet. It may still change: another leader can

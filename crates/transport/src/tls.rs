@@ -27,14 +27,14 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{Acceptor, ClientHello, ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, ProtocolVersion, RootCertStore,
     ServerConfig, SignatureScheme,
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
 use crate::net::{Dialler, Dialling, Socket};
 
@@ -49,6 +49,9 @@ pub use chain::Link;
 pub use client::ClientTls;
 use failures::{Failures, NoTls};
 
+/// With this name in ALPN, a client of the HTTP port offers a node's certificate. The port asks no
+/// other client for one, because a browser would prompt its user.
+const AS_NODE: &[u8] = b"tenure-node";
 /// The first byte of a TLS connection: a handshake record.
 const HANDSHAKE: u8 = 22;
 
@@ -148,6 +151,8 @@ struct Shared {
 struct Live {
     rpc: Arc<ServerConfig>,
     http: Arc<ServerConfig>,
+    /// The HTTP port, for a client that offers a node's certificate.
+    as_node: Arc<ServerConfig>,
     peer: Arc<ClientConfig>,
     chain: Vec<Link>,
 }
@@ -269,15 +274,28 @@ impl NodeTls {
         &self,
         socket: Socket,
     ) -> Result<(Socket, Result<(), String>), NotAccepted> {
-        accept(&self.live().rpc, socket, |connection| self.check_peer(connection)).await
+        let config = |_: ClientHello<'_>| Arc::clone(&self.live().rpc);
+        accept(config, socket, |connection| self.check_peer(connection)).await
     }
 
-    /// Accepts a connection to the HTTP port.
+    /// Accepts a connection to the HTTP port. The second value says whether its client has shown a
+    /// node's certificate: see [`ClientTls::as_node`].
     ///
     /// # Errors
     /// [`NotAccepted`].
-    pub async fn accept_http(&self, socket: Socket) -> Result<Socket, NotAccepted> {
-        accept(&self.live().http, socket, |_| ()).await.map(|(socket, ())| socket)
+    pub async fn accept_http(&self, socket: Socket) -> Result<(Socket, bool), NotAccepted> {
+        let config = |hello: ClientHello<'_>| {
+            let (live, mut names) = (self.live(), hello.alpn().into_iter().flatten());
+            Arc::clone(if names.any(|name| name == AS_NODE) { &live.as_node } else { &live.http })
+        };
+        let check = |connection: &rustls::ServerConnection| {
+            (connection.alpn_protocol() == Some(AS_NODE)).then(|| self.check_peer(connection))
+        };
+        match accept(config, socket, check).await? {
+            // Otherwise any certificate of the CA would get past `http_client_ca`.
+            (_, Some(Err(why))) => Err(io::Error::other(why).into()),
+            (socket, checked) => Ok((socket, checked.is_some())),
+        }
     }
 
     /// Checks that the certificate is that of a node of this cluster. The handshake has already checked
@@ -336,6 +354,11 @@ impl Live {
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(TlsError::Key)?;
         http.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        let mut as_node = server()?
+            .with_client_cert_verifier(certified(Arc::clone(&verifier.roots), &provider)?)
+            .with_single_cert(chain.clone(), key.clone_key())
+            .map_err(TlsError::Key)?;
+        as_node.alpn_protocols = vec![AS_NODE.to_vec()];
         let peer = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(TlsError::Setup)?
@@ -343,7 +366,8 @@ impl Live {
             .with_custom_certificate_verifier(verifier)
             .with_client_auth_cert(chain, key)
             .map_err(TlsError::Key)?;
-        Ok(Self { rpc: Arc::new(rpc), http: Arc::new(http), peer: Arc::new(peer), chain: links })
+        let [rpc, http, as_node] = [rpc, http, as_node].map(Arc::new);
+        Ok(Self { rpc, http, as_node, peer: Arc::new(peer), chain: links })
     }
 }
 
@@ -354,7 +378,14 @@ fn http_clients(
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let Some(ca) = &pem.http_client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
     let authorities = certificates(ca, "the CA of HTTP clients")?;
-    let roots = Arc::new(roots(&authorities)?);
+    certified(Arc::new(roots(&authorities)?), provider)
+}
+
+/// Demands a certificate from one of these CAs.
+fn certified(
+    roots: Arc<RootCertStore>,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider)).build();
     verifier.map_err(malformed)
 }
@@ -378,7 +409,7 @@ fn check_uri(certificate: &CertificateDer<'_>, wanted: &str) -> Result<(), TlsEr
 
 /// Makes the handshake of a server, and looks at the connection after it.
 async fn accept<T>(
-    config: &Arc<ServerConfig>,
+    config: impl FnOnce(ClientHello<'_>) -> Arc<ServerConfig>,
     socket: Socket,
     look: impl FnOnce(&rustls::ServerConnection) -> T,
 ) -> Result<(Socket, T), NotAccepted> {
@@ -389,7 +420,10 @@ async fn accept<T>(
     }
     let segment = write.segment_bytes();
     let socket = join(Cursor::new([first]).chain(read), write);
-    let stream = TlsAcceptor::from(Arc::clone(config)).accept(socket).await?;
+    // Boxed, because both handshakes are large.
+    let begun = Box::pin(LazyConfigAcceptor::new(Acceptor::default(), socket)).await?;
+    let config = config(begun.client_hello());
+    let stream = Box::pin(begun.into_stream(config)).await?;
     let seen = look(stream.get_ref().1);
     Ok((encrypted(stream).with_segment(segment), seen))
 }

@@ -181,3 +181,12 @@ fn without_a_shell_ctrl_z_does_nothing_and_a_hangup_is_passed_on() {
     [pid, wrapper].into_iter().for_each(until_dead);
     assert!(bench.is_abandoned("k"));
 }
+
+#[test]
+fn an_output_that_was_cut_is_replayed_to_a_terminal() {
+    let bench = Bench::start();
+    assert_eq!(code(&bench.output("k", &["--max-output=4"], "echo too long")), 0);
+    let mut terminal = Terminal::with_shell(&bench);
+    terminal.press("$RUN k -- true\n");
+    assert_eq!(terminal.status(), 0);
+}

@@ -19,7 +19,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::{ADMIN, Machines, SOON, access, blocks, document, example_cluster};
+use super::{ADMIN, Machines, SOON, access, blocks, document};
 
 const ONE_WAY: Duration = Duration::from_millis(40);
 const WORKERS: usize = 4;
@@ -104,8 +104,13 @@ fn a_running_client_follows_a_failover_to_the_standby_and_the_move_back() {
     let at_second_site = |script: &str| {
         machines.run(&format!("{}export TENURE_BIND_RPC={}\n{script}", access(), ports.rpc(5)));
     };
-    // The leader wants one more voter, and must not take the standby.
-    machines.run(&format!("export TENURE_VOTERS=4\n{}", example_cluster()[0]));
+    machines.start();
+    // The leader wants one more voter, and must not take the standby. A new cluster would wait for it.
+    machines.run(&format!(
+        "{}tenure acquire first grant
+        for n in 1 2 3; do TENURE_VOTERS=4 ssh 10.0.0.$n systemctl restart tenure; done",
+        access()
+    ));
     machines.wait_for_leader();
     at_second_site(&blocks(&document("members.md"), "## Add a node")[0]);
     await_members(&machines, 4, 4);

@@ -1,8 +1,8 @@
 //! A run of `--failover`: the leader is lost, or only seems to be. Every remaining node must grant a
 //! lease again within a bound, and a live leader must stay. `scenarios` lists the cases.
 //!
-//! The leader's region is 80 and 120 ms of round trip from the two others. With five voters, the
-//! leader's region has one, and the others have two each.
+//! The leader's region is 80 and 120 ms of round trip from the two others. Of five voters, each
+//! region has one or two, and the round trips between regions differ by up to 6 ms.
 
 mod scenarios;
 
@@ -39,7 +39,7 @@ struct Trial {
     run: Run,
     case: Case,
     leader: u64,
-    /// In the order of their regions: the nearer one, the farther one, and both again.
+    /// In the order of their regions: the nearer one, the farther one, and then the second voters.
     followers: Vec<u64>,
     /// For each node that must serve, the time until it does.
     probes: Vec<JoinHandle<Duration>>,
@@ -105,13 +105,15 @@ impl Trial {
     }
 
     fn place_in_regions(&self) {
-        let nodes = [(0, self.leader)].into_iter();
-        let nodes = nodes.chain([1, 2].into_iter().cycle().zip(self.followers.iter().copied()));
+        let regions = [0, 1, 2, 1, if self.case.has_neighbor { 0 } else { 2 }];
+        let detour = || if self.case.voters > 3 { ms(random_range(0..=6)) } else { Duration::ZERO };
+        let ids = [&self.leader].into_iter().chain(&self.followers);
+        let nodes = regions.into_iter().zip(ids.copied());
         for (here, one) in nodes.clone() {
             for (there, other) in nodes.clone().filter(|(there, _)| here < *there) {
                 let round_trip = if here == 0 { ms(40 + 40 * there) } else { self.case.apart };
                 // A packet leaves in the step after it was written.
-                self.run.network.set_distance(one, other, round_trip / 2 - STEP);
+                self.run.network.set_distance(one, other, (round_trip + detour()) / 2 - STEP);
             }
         }
     }
@@ -184,7 +186,10 @@ impl Trial {
                 self.wrong.extend((!has_won).then(|| "the healthy voter has not won".to_owned()));
             }
             Fault::BlackHole => {
-                self.followers.iter().for_each(|id| network.cut(leader, *id));
+                let neighbor = self.followers.pop_if(|_| self.case.has_neighbor);
+                for lost in neighbor.into_iter().chain([leader]) {
+                    self.followers.iter().for_each(|id| network.cut(lost, *id));
+                }
                 self.probe();
             }
             Fault::Firewall => self.obstruct(&links[..2], Obstacle::Refusal, OUTLASTED),

@@ -69,7 +69,6 @@ pub(crate) fn run(seed: u64, _: Variant, shows: bool) -> Report {
 fn expect_three_voters(machine: &Machine) {
     let mut config = machine.config.lock();
     config.voters = NonZeroU32::new(3);
-    config.wait_for_voters = true;
     config.expected_peers = (1..=3).map(address).collect();
 }
 

@@ -32,6 +32,7 @@ mod consumer;
 mod plan;
 mod plot;
 mod processes;
+mod results;
 mod systems;
 mod table;
 
@@ -70,6 +71,12 @@ struct Args {
     /// Measure `once` and `once_many` of the Rust client beside Redis instead
     #[arg(long, conflicts_with_all = ["systems", "workloads", "clients", "seconds", "payload"])]
     consumer: bool,
+    /// With --consumer, print only one of its two tables
+    #[arg(long, requires = "consumer", value_parser = ["throughput", "results"])]
+    only: Option<String>,
+    /// With --consumer, the kinds of results
+    #[arg(long, value_delimiter = ',', default_value = "rows,text,bytes")]
+    kinds: Vec<results::Kind>,
     /// Bytes of each result, except in steady
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(0..=1024 * 1024))]
     payload: u32,
@@ -180,7 +187,13 @@ async fn run(args: Args) -> anyhow::Result<()> {
         etcd: args.etcd.clone(),
     };
     if args.consumer {
-        return print(&format!("{}\n", consumer::measure(&programs, place.path(), rounds).await?));
+        if args.only.as_deref() != Some("results") {
+            print(&format!("{}\n\n", consumer::measure(&programs, place.path(), rounds).await?))?;
+        }
+        if args.only.as_deref() != Some("throughput") {
+            print(&format!("{}\n", results::measure(&programs, place.path(), &args.kinds).await?))?;
+        }
+        return Ok(());
     }
 
     let plans = args.plans();

@@ -4,6 +4,8 @@ mod file;
 mod lint;
 mod plan;
 
+pub(super) use plan::PolicyListing;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -11,7 +13,8 @@ use anyhow::Context as _;
 use hyper::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tenure_api::Code;
+use tenure_api::{ClusterStatus, Code};
+use tenure_state_machine::ClusterVersion;
 use tenure_state_machine::access::{CredentialId, Principal};
 
 use self::file::{Declared, Secrets};
@@ -61,7 +64,7 @@ pub(crate) struct Args {
     /// also covers `payroll/*`.
     #[arg(long, conflicts_with = "skip_refused")]
     strict: bool,
-    /// Accept this credential's secret although it was revoked or replaced; may be repeated
+    /// Accept this credential's secret although it has expired, or was revoked or replaced; may be repeated
     ///
     /// Without this flag, an entry with such a secret is skipped with a warning. If the secret's
     /// overlap has not ended, the command fails instead. The cluster remembers up to 10,000 such
@@ -113,7 +116,7 @@ impl Args {
                 "--reinstate: the file has no credential {id}"
             )]));
         }
-        let warnings = Vec::from_iter(lint::warnings(&declared));
+        let warnings = Vec::from_iter(lint::warnings(&declared, ClusterVersion::NEWEST));
         self.warn(&warnings)?;
         if self.check {
             let report = match format {
@@ -184,7 +187,11 @@ impl Cluster<'_> {
     async fn plan(&self, declared: &Declared) -> Result<Plan, Stop> {
         let mut plan = Plan::default();
         plan.quotas(&declared.quotas, self.get("/v1/quotas").await?);
-        plan.policies(&declared.policies, self.get("/v1/policies").await?);
+        let version = self.get::<ClusterStatus>("/v1/cluster").await?.cluster_version;
+        // Until `finalize`, a manual name covers less.
+        let newest = lint::warnings(declared, ClusterVersion::NEWEST);
+        plan.warnings.extend(&lint::warnings(declared, version) - &newest);
+        plan.policies(&declared.policies, self.get("/v1/policies").await?, version);
         let listing: CredentialListing = match self.get("/v1/credentials").await {
             Err(Stop::Problem(denied))
                 if denied.status == 403 && declared.credentials.is_empty() =>
@@ -226,8 +233,8 @@ impl Cluster<'_> {
                     let detail = http::detail(&invalid).replace("secret_sha256", "secret_file");
                     if !reinstate && has_tombstone(&invalid) {
                         let reason = format!(
-                            "its secret was revoked or replaced. Update or delete the entry, or pass \
-                             --reinstate {id}"
+                            "its secret has expired, or was revoked or replaced. Update or delete the \
+                             entry, or pass --reinstate {id}"
                         );
                         plan.skip_credential(*id, reason);
                     } else if self.args.skip_refused {

@@ -19,7 +19,7 @@ use tenure_state_machine::{Name, State};
 use tenure_storage::backup::{Reader, Summary};
 
 pub(crate) use self::series::Series;
-use crate::common::access::Access;
+use crate::common::access::{Access, NodeCertificate};
 use crate::common::http;
 use crate::common::input::{List, list};
 use crate::common::interrupt::Interruptible;
@@ -75,6 +75,8 @@ enum Action {
         /// acknowledged results, and is marked as stale
         #[arg(long)]
         stale: bool,
+        #[command(flatten)]
+        node: NodeCertificate,
         /// Treat FILE as a directory: add a backup named by its time, and keep the newest N
         ///
         /// Deletes only backups of this cluster, or of one that it was restored after. The last backup
@@ -103,9 +105,10 @@ impl Args {
     /// Runs the action. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         match self.action {
-            Action::Save { file, endpoints, stale, keep, access } => {
-                let (endpoints, keys) =
+            Action::Save { file, endpoints, stale, node, keep, access } => {
+                let (endpoints, mut keys) =
                     access.cluster(&endpoints, crate::common::connect::ENDPOINTS)?;
+                node.add_to(&mut keys)?;
                 let Some(keep) = keep else {
                     return save::run(&file, &endpoints, &keys, stale, format).await;
                 };

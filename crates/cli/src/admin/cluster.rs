@@ -1,5 +1,6 @@
 //! `tenure cluster`: changes and shows the cluster, over HTTP.
 
+mod create;
 mod expected;
 mod health;
 mod leaders_view;
@@ -7,6 +8,7 @@ mod notes;
 mod region_majority;
 mod result_sizes;
 mod status;
+mod widened;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,12 +21,14 @@ use tokio::time::sleep;
 use self::expected::Expected;
 use super::nodes::{self, Nodes};
 use super::replace::{AGAIN, MEMBERS, replace, waiting_for};
+use crate::common::access::NodeCertificate;
 use crate::common::http::{self, Answer, HttpError};
 use crate::common::input::{List, host_port, items, list};
 use crate::common::output::{self, Format, Progress};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
+  tenure cluster create                                  # once, for a new cluster
   tenure cluster status --endpoints 127.0.0.1:7601
   tenure cluster health                                  # exits with 0 if there is a quorum
   tenure cluster add 4 127.0.0.1:7604 127.0.0.1:7704     # add node 4 as a learner
@@ -59,6 +63,13 @@ impl Status {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
+    /// Create a new, empty cluster from nodes that have no data
+    ///
+    /// Run it once, with the first admin credential, after you have started the nodes of --bootstrap.
+    /// It waits for them, refuses if one of them has a cluster, and succeeds when all have joined.
+    /// Never run it automatically: after a loss of data, an empty cluster would run completed actions
+    /// again.
+    Create(NodeCertificate),
     /// Show the members, their roles, the leader, and the progress of each node
     Status {
         /// Refresh every two seconds
@@ -160,7 +171,7 @@ impl Action {
                 let body = serde_json::json!({ "http": http, "rpc": rpc });
                 (Method::POST, format!("{members}/{id}/address"), Some(body.to_string()))
             }
-            Self::Status { .. } | Self::Health { .. } | Self::Replace { .. } => {
+            Self::Create(_) | Self::Status { .. } | Self::Health { .. } | Self::Replace { .. } => {
                 (Method::GET, "/v1/cluster".to_owned(), None)
             }
             Self::Add { id, http, rpc } => {
@@ -200,6 +211,13 @@ impl Action {
         if let Self::Replace { id } = self {
             return replace(client, address, *id, limit).await;
         }
+        if let Self::Finalize = self {
+            let before = client.request(address, Method::GET, "/v1/cluster", None, limit).await?;
+            let (method, path, body) = self.request();
+            let after = client.request(address, method, &path, body, limit).await?;
+            widened::report(client, address, &before, &after).await;
+            return Ok(after);
+        }
         let mut progress = Progress::default();
         loop {
             let (method, path, body) = self.request();
@@ -220,7 +238,8 @@ impl Action {
     fn changes(&self) -> bool {
         match self {
             Self::Status { .. } | Self::Health { .. } => false,
-            Self::Add { .. }
+            Self::Create(_)
+            | Self::Add { .. }
             | Self::Address { .. }
             | Self::Replace { .. }
             | Self::Promote { .. }
@@ -236,6 +255,9 @@ impl Action {
 impl Args {
     /// Runs the action and prints the answer. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+        if let Action::Create(node) = &self.action {
+            return Box::pin(create::run(&self.nodes, node, format)).await;
+        }
         if let Action::Health { strict } = self.action {
             return health::run(&self.nodes, format, strict).await;
         }

@@ -71,10 +71,6 @@ enum Request {
     /// List the credentials, without their secrets
     List,
     /// Revoke a credential; a node that is cut off can replay results to it for 12 more seconds
-    ///
-    /// After a leak, stop every node that you cannot reach. A node that is cut off, or that crashes
-    /// within seconds of the revocation, can accept the credential for a stale backup until it reaches
-    /// a leader.
     Revoke {
         /// Credential ID: the part between the first and second underscores
         #[arg(value_parser = CredentialId::new)]

@@ -7,8 +7,10 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
 use serde_json::{Value, json};
 use tenure_api::find::is_principal_scope;
+use tenure_state_machine::policy::Policies;
 use tenure_state_machine::{Invalid, Name};
 
+use super::members::{STATUS, read};
 use super::nodes::{self, Nodes};
 use super::payload::PayloadFlags;
 use crate::common::durations::Millis;
@@ -34,8 +36,9 @@ enum Action {
     /// Set whether callers can take over expired leases in a scope
     ///
     /// The policy applies to records that are acquired from now on. A scope's own policy overrides that
-    /// of its longest prefix. Setting auto under a manual prefix creates an exception, which is removed
-    /// together with that prefix.
+    /// of its longest prefix. Manual on a service's name also covers its scopes NAME.HASH, unless the
+    /// prefix `NAME.` is auto. Setting auto under a manual policy creates an exception, which is removed
+    /// together with that policy.
     #[command(allow_missing_positional = true)]
     Policy {
         /// The scope, or a prefix followed by *
@@ -145,6 +148,9 @@ impl Args {
                 if let Err(invalid) = crate::common::input::check_literal(value, literal) {
                     return reply::print(format, Err(invalid.into()), "");
                 }
+                if name == "scope" && steal.eq_ignore_ascii_case("manual") {
+                    warn_before_finalize(&self.nodes, value).await;
+                }
                 ("/v1/policies", Some(json!({ name: value, "steal": steal.to_lowercase() })))
             }
             Action::Policies => ("/v1/policies", None),
@@ -163,6 +169,17 @@ impl Args {
             .request(method, path, body)
             .await
             .map_or_else(Ok, |answer| nodes::print(format, &answer))
+    }
+}
+
+/// The same policy covers more after `finalize`, as the manual describes it.
+async fn warn_before_finalize(nodes: &Nodes, name: &str) {
+    let version = nodes.find("/v1/cluster", STATUS, |it| Some(read(it)?.cluster_version)).await;
+    if version.is_ok_and(|found| found.is_some_and(|(it, _)| it < Policies::SERVICES_SINCE)) {
+        say(format_args!(
+            "tenure: until `tenure cluster finalize`, this covers only the scope {name:?}. For the \
+             users of a service, also set the prefix \"{name}.\""
+        ));
     }
 }
 

@@ -48,6 +48,10 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
+    pub(super) fn deadline(&self) -> Duration {
+        self.deadline.duration()
+    }
+
     /// Sends one request, as [`Nodes::ask`] does.
     pub(crate) async fn request(
         &self,
@@ -86,7 +90,8 @@ impl Nodes {
         self.ask_in(&self.cluster()?, changes, ask).await
     }
 
-    async fn ask_in(
+    /// As [`Nodes::ask`], with these endpoints and keys.
+    pub(super) async fn ask_in(
         &self,
         (endpoints, keys): &(Vec<String>, Keys),
         changes: bool,

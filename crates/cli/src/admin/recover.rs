@@ -161,7 +161,7 @@ impl Recovery {
         let last = survey.last.with_context(|| format!("node {id} has no log"))?;
         let risk = self.risk(&survey.members, id, last)?;
         if !beginning.ignore_running_voters
-            && let Some(running) = running_voters::find(&survey.members, id, false).await?
+            && let Some(running) = running_voters::find(&survey.members, Some(id), false).await?
         {
             say(format_args!(
                 "tenure: nothing was done: {running}. A recovery would stop that cluster, which \

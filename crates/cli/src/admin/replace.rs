@@ -76,9 +76,9 @@ fn responds(member: &Member) -> bool {
     member.silent_ms.is_some_and(|ms| ms < SILENT_MS)
 }
 
-/// What a membership change waits for. The API reports one that comes too early as `overloaded`.
+/// What a membership change waits for.
 pub(super) fn waiting_for(answer: &Answer) -> String {
-    format!("waiting: {}", http::detail(answer).trim_start_matches("the node is overloaded: "))
+    format!("waiting: {}", http::detail(answer))
 }
 
 /// The member that was set aside for the addresses of a lost one.
@@ -194,10 +194,12 @@ mod tests {
 
     #[test]
     fn a_learner_that_is_behind_is_not_called_overloaded() {
-        let reason = "node 4 is 2000 log entries behind".to_owned();
-        let Response { status, body, .. } =
-            Response::refused(&Refusal::Overloaded { reason, retry_after_ms: 1 });
+        let reason = "node 4 is 2000 log entries behind";
+        let Response { status, body, .. } = Response::refused(&Refusal::too_early(reason, 1));
         let answer = Answer { status, body: body.into(), node: None };
-        assert_eq!(waiting_for(&answer), "waiting: node 4 is 2000 log entries behind");
+        assert_eq!(
+            waiting_for(&answer),
+            format!("waiting: the change is not possible yet: {reason}")
+        );
     }
 }

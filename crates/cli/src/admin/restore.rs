@@ -12,13 +12,13 @@ use tenure_api::input::trim;
 use tenure_network::clock::{Clock as _, RealClock};
 use tenure_state_machine::access::{AccessChange, CredentialId, CredentialText, Grants, Principal};
 use tenure_state_machine::limits::LEASE_MAX_MS;
-use tenure_state_machine::restore::check_floor;
+use tenure_state_machine::restore::{HOLD_CAP_MS, Hold, check_floor};
 use tenure_storage::backup::{Begin, Begun, MemberSaved, Target};
 use tenure_storage::{Disk, Member};
 
 use super::{backup, running_voters};
 use crate::common::durations::Millis;
-use crate::common::input::{host_port, read_text};
+use crate::common::input::{cluster_id, host_port, read_text};
 use crate::common::interrupt;
 use crate::common::output::{self, Format, say};
 use crate::common::owner::KeepOwner;
@@ -26,8 +26,11 @@ use crate::common::shell::quoted;
 
 /// Exit code when the command needs another flag.
 pub(super) const USAGE: u8 = 2;
+/// The hold of a scope that has no longer lease.
+const HOLD_MS: u64 = 60_000;
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("old_cluster_stopped", |it| it.required(false).required_unless_present("drill")))]
 #[command(after_help = "Example:
   tenure restore tenure.backup --data-dir ./1 --id 1 \\
     --http 127.0.0.1:7601 --rpc 127.0.0.1:7701 --old-cluster-stopped
@@ -55,7 +58,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "ID", value_parser = CredentialId::new)]
     revoke: Vec<CredentialId>,
     /// File with an admin credential to accept in the new cluster. Without it, a new one is printed.
-    /// A secret that was revoked, or rotated without an overlap, is skipped
+    /// A secret that has expired, was revoked, or was rotated without an overlap, is skipped
     ///
     /// After skipping the file, the command prints a new credential only if the backup has no admin
     /// credential without an expiry.
@@ -67,6 +70,10 @@ pub(crate) struct Args {
     /// Refuse the backup unless it comes from this cluster
     #[arg(long, value_name = "ID")]
     cluster_id: Option<String>,
+    /// Restore as a separate cluster with this ID, while the backup's cluster keeps running. The ID
+    /// must differ from the backup's, and match the drill's certificates
+    #[arg(long, value_name = "ID", value_parser = cluster_id)]
+    drill: Option<String>,
     #[command(flatten)]
     beginning: Beginning,
     /// Whether a voter that stays silent counts as stopped.
@@ -92,9 +99,10 @@ pub(super) struct Beginning {
     #[arg(long)]
     pub(super) ignore_running_voters: bool,
     /// How long the new cluster refuses to grant leases, so that holders from the old cluster have
-    /// time to stop. Use at least your usual lease duration
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = hold)]
-    hold: Millis,
+    /// time to stop. It applies to all scopes [default: 60s; for a scope that has a longer lease, that
+    /// long, up to 15m]
+    #[arg(long, value_name = "DURATION", value_parser = hold)]
+    hold: Option<Millis>,
     /// Highest fencing token that any downstream system has seen, if you know it. Without it,
     /// tokens continue far above those in the old data
     #[arg(long, value_name = "N", default_value = "0", value_parser = token_floor)]
@@ -127,10 +135,12 @@ impl Beginning {
             member,
             unix_ms: next_second(),
             token_floor: self.token_floor,
-            hold_ms: self.hold.0,
+            hold: self.hold.map_or(Hold::AtLeast(HOLD_MS), |Millis(ms)| Hold::Exactly(ms)),
             random: rand::random(),
             secret: rand::random(),
             access: Vec::new(),
+            cluster_id: None,
+            date_of: tenure_network::date_of,
         }
     }
 }
@@ -152,23 +162,29 @@ impl Args {
             ensure!(*found == wanted, "the backup is from cluster {found}, not {wanted}");
         }
         let old = backup.header().members.clone();
-        // A drill has other addresses, and runs beside the old cluster. The ID says nothing, because
-        // `cluster replace` changes it.
-        if let Some(member) = old.iter().find(|it| it.http == http || it.rpc == rpc)
+        ensure!(!old.is_empty(), "the backup is from a node that had no data: use another one");
+        ensure!(
+            self.drill.as_ref() != Some(&backup.header().cluster_id),
+            "--drill needs an ID that differs from the backup's, or clients and backups would take \
+             the drill for that cluster"
+        );
+        // The ID says nothing, because `cluster replace` changes it.
+        let this = old.iter().find(|it| it.http == http || it.rpc == rpc).map(|it| it.id);
+        if self.drill.is_none()
             && !beginning.ignore_running_voters
-            && let Some(running) =
-                running_voters::find(&old, member.id, self.silence_is_stopped).await?
+            && let Some(running) = running_voters::find(&old, this, self.silence_is_stopped).await?
         {
             say(format_args!(
-                "tenure: nothing was done: {running}. A restore would stop that cluster until you \
-                 undo the restore, and the new cluster would lack all results since the backup. If \
-                 only node {id} has lost its disk, run `tenure cluster replace {id}` instead. \
-                 Otherwise stop all old nodes first. If that node cannot return, and a proxy or \
-                 something else has its address, pass --ignore-running-voters"
+                "tenure: nothing was done: {running}. A restore would stop that cluster or grant \
+                 the same keys beside it, and the new cluster would lack all results since the \
+                 backup. If only node {id} has lost its disk, run `tenure cluster replace {id}` \
+                 instead. To rehearse, pass --drill. Otherwise stop all old nodes first. If that \
+                 node cannot return, and a proxy or something else has its address, pass \
+                 --ignore-running-voters"
             ));
             return Ok(output::exit(USAGE));
         }
-        let mut begin = beginning.of(id, Member { http, rpc });
+        let mut begin = Begin { cluster_id: self.drill, ..beginning.of(id, Member { http, rpc }) };
         let mut credential = None;
         let (access, clock_ms) = (&backup.counters().access, backup.counters().clock_ms);
         let skipped = given.filter(|given| access.is_withdrawn(given, clock_ms));
@@ -223,8 +239,8 @@ fn warn_of_skipped(id: CredentialId, secret: Option<&str>) {
     let place =
         secret.map_or("--admin-credential-file".into(), |name| format!("the Secret {name}"));
     say(format_args!(
-        "tenure: the secret of credential {id} in {place} was revoked or rotated without an overlap, \
-         so it stays invalid. The backup's admin credentials are valid. Put one of them into {place}, \
+        "tenure: the secret of credential {id} in {place} has expired, or was revoked or rotated \
+         without an overlap, so it stays invalid. The backup's admin credentials are valid. Put one of them into {place}, \
          or create one with `tenure admin-credential` on the running leader"
     ));
 }
@@ -276,7 +292,7 @@ pub(super) fn report(
         "records": begun.backup.records,
         "stale": begun.backup.is_stale,
         "held": begun.held,
-        "hold_ms": begin.hold_ms,
+        "hold_ms": begun.holds.until_ms() - begun.clock_ms,
         "clock_ms": begun.clock_ms,
         "last_token": begun.last_token,
         "wall_clock_ms": begin.unix_ms,
@@ -286,8 +302,32 @@ pub(super) fn report(
         summary.insert("admin_credential".to_owned(), credential.as_str().into());
     }
     output::object(format, &summary.to_string())?;
+    report_holds(begun);
+    for id in &begun.expired {
+        say(format_args!("Credential {id} has expired since the backup, and is dropped."));
+    }
+    // A drill runs alone.
+    let old = if begin.cluster_id.is_some() { &[] } else { old };
     say(next_steps(dir, begin, old, !begun.access.is_empty()));
     Ok(())
+}
+
+fn report_holds(begun: &Begun) {
+    let seconds = |ms: u64| ms.div_ceil(1000);
+    for (scope, ms) in begun.holds.scopes().left(begun.clock_ms) {
+        let held = seconds(ms);
+        say(format_args!("The scope {scope:?} has long leases, so it grants none for {held} s."));
+    }
+    for (name, lease_ms) in begun.holds.beyond_cap() {
+        say(format_args!(
+            "The lease on {:?} in {:?} lasts {} s, but its scope is held for only {} s. Stop that \
+             scope's old holders, or restore again with a longer --hold.",
+            name.key(),
+            name.scope(),
+            seconds(*lease_ms),
+            seconds(HOLD_CAP_MS)
+        ));
+    }
 }
 
 /// The commands that start this node, and bring the `old` members back as new ones.
@@ -365,10 +405,12 @@ mod tests {
             member: Member { http: "h:1".to_owned(), rpc: "r:1".to_owned() },
             unix_ms: 0,
             token_floor: 0,
-            hold_ms: 0,
+            hold: Hold::Exactly(0),
             random: rand::random(),
             secret: rand::random(),
             access: Vec::new(),
+            cluster_id: None,
+            date_of: tenure_network::date_of,
         };
         let steps = |ids: [u64; 3]| next_steps(Path::new("d"), &begin, &ids.map(saved), true);
         for said in ["--id 4 --join r:1", "promote 4", "A replacement node"] {

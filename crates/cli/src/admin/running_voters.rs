@@ -65,15 +65,21 @@ impl fmt::Display for Running<'_> {
     }
 }
 
-/// Any voter other than node `this` that may be running. Fails only if a signal interrupts the wait.
+/// Any voter that may be running. The new node has the addresses of node `this`, so a proxy may be
+/// waiting for it there, and silence proves nothing. Fails only if a signal interrupts the wait.
 pub(super) async fn find(
     members: &[MemberSaved],
-    this: u64,
+    this: Option<u64>,
     silence_is_stopped: bool,
 ) -> io::Result<Option<Running<'_>>> {
-    let voters = members.iter().filter(|member| member.votes && member.id != this);
+    let ask = async |voter: &MemberSaved| match Some(voter.id) == this {
+        true if probe(host_port(&voter.http), &voter.rpc).await == Sign::Ready => Ok(Sign::Ready),
+        true => Ok(Sign::Closed),
+        false => watch(voter).await,
+    };
+    let (voters, ask) = (members.iter().filter(|member| member.votes), &ask);
     let mut watches: FuturesUnordered<_> =
-        voters.map(|voter| async move { (voter, watch(voter).await) }).collect();
+        voters.map(|voter| async move { (voter, ask(voter).await) }).collect();
     while let Some((voter, sign)) = watches.next().await {
         match sign? {
             Sign::NotReady | Sign::LateNotReady | Sign::Unreachable | Sign::Closed => {}

@@ -82,6 +82,31 @@ pub(crate) struct Keys {
     pub(crate) credential_file: Option<PathBuf>,
 }
 
+/// The flags by which a command authenticates as a node, which needs no leader.
+#[derive(Debug, clap::Args)]
+pub(crate) struct NodeCertificate {
+    /// A node's certificate, in place of a credential. A secured node requires it for a stale backup
+    /// without a leader, and it also passes --http-client-ca
+    #[arg(long, value_name = "FILE", requires = "node_key")]
+    node_cert: Option<PathBuf>,
+    /// The key of --node-cert
+    #[arg(long, value_name = "FILE", requires = "node_cert")]
+    node_key: Option<PathBuf>,
+}
+
+impl NodeCertificate {
+    /// Adds the certificate to `keys`, if one is given.
+    pub(crate) fn add_to(&self, keys: &mut Keys) -> Result<(), Invalid> {
+        let (Some(file), Some(key)) = (&self.node_cert, &self.node_key) else { return Ok(()) };
+        let read = |flag, file| input::read_text(file).map_err(|why| Invalid::argument(flag, why));
+        let (certificate, key) = (read("node-cert", file)?, read("node-key", key)?);
+        let tls = keys.tls.clone().map_or_else(|| tls(None), Ok)?;
+        let as_node = tls.as_node(certificate.as_bytes(), key.as_bytes());
+        keys.tls = Some(as_node.map_err(|why| Invalid::argument("node-cert", why.to_string()))?);
+        Ok(())
+    }
+}
+
 /// A credential, and the file that it was read from.
 type Sourced = (Secret, Option<PathBuf>);
 

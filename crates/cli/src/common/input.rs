@@ -187,6 +187,19 @@ pub(crate) fn parse_incarnation(text: &str) -> Option<Incarnation> {
     Some(Incarnation { generation, random }).filter(|parsed| parsed.to_string() == text)
 }
 
+/// Reads the id of a cluster, which stands in certificates and configurations.
+pub(crate) fn cluster_id(text: &str) -> Result<String, String> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    if text.is_empty() || !text.chars().all(is_plain) {
+        return Err(
+            "a cluster id in a certificate can contain only letters, digits, '-', '.' and \
+            '_'"
+            .to_owned(),
+        );
+    }
+    Ok(text.to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

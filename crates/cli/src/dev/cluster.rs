@@ -518,7 +518,7 @@ fn secure(node: &mut LocalNode, folder: &Folder, threads: usize) -> anyhow::Resu
     let config = folder.config(node.id);
     node.data_dir = config.with_file_name("data");
     node.command = vec![utf8(&std::env::current_exe().context("cannot find this program")?)?];
-    node.command.extend(["server", "--config"].map(str::to_owned));
+    node.command.extend(["server", "--is-new-cluster", "--config"].map(str::to_owned));
     node.command.extend([utf8(&config)?, "--worker-threads".to_owned(), threads.to_string()]);
     Ok(())
 }

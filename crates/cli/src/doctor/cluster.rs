@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use hyper::Method;
 use tenure_api::handshake::OTHER_CLUSTER;
 use tenure_api::{ClusterStatus, Measurements, MemberRole, NodeRole};
+use tenure_network::{AWAITS_CREATION, CREATION_ADVICE};
 use tenure_storage::Survey;
 use tenure_transport::{Connection, DialError};
 
@@ -191,6 +192,9 @@ impl Cluster {
     }
 
     fn leader(&self, config: &Config) -> Option<Finding> {
+        if matches!(&self.ready, Some(Err(why)) if why.contains(AWAITS_CREATION)) {
+            return Some(Finding::problem(LEADER, AWAITS_CREATION, CREATION_ADVICE));
+        }
         self.generation?;
         Some(match (&self.ready, self.has_leader) {
             (Some(Ok(())), _) => Finding::ok(LEADER, "the node is ready, and has a leader"),

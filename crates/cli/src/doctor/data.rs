@@ -105,9 +105,9 @@ fn empty(config: &Config, cluster: &Cluster) -> Finding {
             "if the node had data, mount it or correct --data-dir. Otherwise pass --join for a \
              running cluster, or --bootstrap for a new one",
         ),
-        (_, None) if is_first => {
-            new("no other node has data or responds, so a new cluster will be created")
-        }
+        (_, None) if is_first => new(
+            "no other node has data or responds, so `tenure cluster create` can begin a new cluster",
+        ),
         (_, None) => new("the node will ask to join"),
         (Some(Some(it)), _) if it.role != MemberRole::Learner || it.matched_index > Some(0) => {
             lost(it.id)

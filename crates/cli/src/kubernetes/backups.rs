@@ -46,6 +46,9 @@ pub(super) struct Save {
     /// Save this node's copy of the data, which needs no majority, and keep all older backups
     #[arg(long, env = "SURVIVOR", value_parser = http::address)]
     survivor: Option<String>,
+    /// Further flags of `tenure backup save`, for the survivor
+    #[arg(last = true)]
+    flags: Vec<String>,
     #[command(flatten)]
     access: Access,
 }
@@ -85,7 +88,8 @@ impl Save {
         let file = self.dir.join(&name);
         let words = ["save", &file.display().to_string(), "--stale", "--endpoints", survivor]
             .map(str::to_owned);
-        let code = parse::<backup::Args>(words)?.run(format).await?;
+        let code =
+            parse::<backup::Args>(words.into_iter().chain(self.flags.clone()))?.run(format).await?;
         if code != ExitCode::SUCCESS {
             return Ok(Err(code));
         }

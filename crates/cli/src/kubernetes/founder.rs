@@ -71,7 +71,7 @@ impl Args {
         };
         if is_founder {
             let bootstrap = format!("--bootstrap=1={},{}", self.http, self.rpc);
-            server.env_remove("TENURE_JOIN").arg(bootstrap);
+            server.env_remove("TENURE_JOIN").args([&bootstrap, "--is-new-cluster"]);
         }
         Err(server.exec()).context("cannot start the node")
     }

@@ -15,7 +15,7 @@ use tenure_proxy::{Encoding, Hash, KeySource, Mode, Principal, Route, Scheme, We
 use crate::common::durations::Millis;
 use crate::common::input;
 
-mod warnings;
+mod mistakes;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -37,13 +37,15 @@ pub(super) struct RouteSettings {
     /// How long a duplicate waits for the first response [default: 0s; for webhooks 8s]
     #[arg(long, value_name = "DURATION")]
     wait: Option<String>,
-    /// Timeout for the upstream's complete response [default: 60s]
+    /// Respond with 504 if the upstream's response is not complete by then. The proxy waits ten
+    /// times as long, and stores a late response [default: 60s]
     #[arg(long, value_name = "DURATION")]
     timeout: Option<String>,
-    /// In a cluster outage, keep waiting for the upstream until --timeout and store its response,
-    /// instead of giving up before the lease expires
-    #[arg(long)]
-    survive_outage: bool,
+    /// In a cluster outage, keep waiting for the upstream and store its response, instead of giving
+    /// up before the lease expires [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    survive_outage: Option<bool>,
     /// Maximum request body size [default: 1048576; 25 MiB for webhooks other than hmac]
     #[arg(long, value_name = "BYTES")]
     max_body: Option<usize>,
@@ -62,6 +64,10 @@ pub(super) struct RouteSettings {
     #[arg(long, value_name = "NAME,..")]
     #[serde(deserialize_with = "input::texts")]
     separate_by: Vec<String>,
+    /// Replay a response under any host name, for one site that has several; by default, a retry
+    /// under another name gets 422
+    #[arg(long)]
+    any_host: bool,
     /// Header that contains the key or, with hmac, the delivery ID [default: Idempotency-Key]
     #[arg(long, value_name = "NAME")]
     key_header: Option<String>,
@@ -180,13 +186,15 @@ impl RouteSettings {
         route.ttl = duration("ttl", &self.ttl)?.unwrap_or(route.ttl);
         route.wait = duration("wait", &self.wait)?.unwrap_or(route.wait);
         route.timeout = duration("timeout", &self.timeout)?.unwrap_or(route.timeout);
-        route.survives_outage = self.survive_outage;
+        route.survives_outage = self.survive_outage.unwrap_or(route.survives_outage);
+        route.allows_any_host = self.any_host;
         route.max_body = self.max_body.unwrap_or(route.max_body);
         route.max_running = self.max_running.unwrap_or(route.max_running);
         route.key_header = parsed("key_header", &self.key_header)?.unwrap_or(route.key_header);
         route.separate_by = self.separate_by()?;
         route.unstored_statuses = self.unstored_statuses()?;
         route.unstored_locations = self.unstored_locations()?;
+        self.refuse_mistakes()?;
         Ok(route)
     }
 

@@ -13,6 +13,7 @@ use rustix::system::uname;
 use tenure_api::Code;
 use tenure_api::defaults::WAIT_MAX_MS;
 use tenure_client::defaults::RECORD_WITHIN_MS;
+use tenure_client::refuse_placeholder;
 use tenure_network::clock::{Clock as _, RealClock};
 use tenure_state_machine::limits::{HOLDER_CHARS, LEASE_DEFAULT_MS, TTL_DEFAULT_MS};
 use tenure_state_machine::{Fingerprint, Invalid, Name};
@@ -46,7 +47,7 @@ pub(crate) struct Args {
     #[arg(long)]
     holder: Option<String>,
     /// Lease duration, renewed while the command runs. Other callers wait this long if this process
-    /// dies. The command survives a cluster outage of half this, minus the time to stop it
+    /// dies. The command survives a cluster outage of up to half the lease
     #[arg(long, value_name = "DURATION", default_value_t = Millis(LEASE_DEFAULT_MS))]
     lease: Millis,
     /// How long the result is kept [default: 24h, or twice --every if that is longer]
@@ -69,14 +70,14 @@ pub(crate) struct Args {
     limit: Option<u16>,
     /// Run once per day, week (from Monday) or month, by this machine's clock. The key becomes
     /// KEY@2026-12-01, KEY@2026-W49 or KEY@2026-12. A duration such as 1h counts from the Unix
-    /// epoch: KEY@2026-12-01T03:00:00Z
+    /// epoch: KEY@2026-12-01T03:00:00Z. Whole days, such as 24h, need the time zone UTC
     #[arg(long, value_name = "PERIOD")]
     every: Option<Period>,
     /// Time zone for --every day, week or month, such as Europe/London [default: local]
     #[arg(long, value_name = "ZONE", requires = "every", conflicts_with = "lock_only")]
     time_zone: Option<String>,
-    /// Stop the command if its main process has not succeeded by then; exit with 124 and abandon
-    /// the record
+    /// Stop the command if its main process has not succeeded by then or, with --lock-only, if a
+    /// process still holds its output; exit with 124 and abandon the record
     #[arg(long, value_name = "DURATION")]
     timeout: Option<Millis>,
     /// File to use as the command's standard input [default: inherited]
@@ -93,7 +94,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
     /// What to do with the record after a nonzero exit code or a signal [default: release; abandon
-    /// after a signal or a takeover, and in a manual scope]
+    /// after a signal or a takeover, in a manual scope, and if CMD or its script mentions
+    /// TENURE_TOOK_OVER]
     #[arg(long, value_enum)]
     on_failure: Option<OnFailure>,
     /// How long to retry storing the result while the cluster is unavailable, at most 24h
@@ -104,7 +106,8 @@ pub(crate) struct Args {
     #[arg(long)]
     quiet_replay: bool,
     /// Maximum bytes of output to store, up to 1 MiB minus 5 bytes. Longer output is passed through
-    /// in full, but only its beginning and end are stored
+    /// in full, but only its beginning and end are stored, and a replay fails unless it is quiet or
+    /// goes to a terminal
     #[arg(long, value_name = "BYTES", default_value_t = OUTPUT_DEFAULT)]
     max_output: usize,
     /// Time from SIGTERM to SIGKILL when the lease is lost, at most two fifths of the lease
@@ -146,6 +149,7 @@ impl Args {
         }
         // The period would hide a key that is empty by mistake.
         Name::new(&self.scope, &self.key)?;
+        refuse_placeholder(&self.key)?;
         Ok((format!("{}@{label}", self.key), ttl))
     }
 
@@ -190,6 +194,7 @@ impl Args {
         Ok(Job {
             client,
             request,
+            wait: wait.duration(),
             program: Program {
                 command: self.command,
                 variables,

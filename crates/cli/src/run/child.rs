@@ -13,10 +13,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::exec;
-use super::group::{Group, descendants_of};
+use super::group::{Group, descendants_of, name_if_holding};
 use super::launch::{self, Launched, NotStarted, Program};
 use super::recording::{Recording, Stream, write_all};
 use super::signals::Received;
+use super::sink::Sink;
 use super::watcher::{HAS_KILLED, Watcher};
 
 /// Size of one read from an output, in bytes.
@@ -59,6 +60,8 @@ pub(crate) struct Finished {
     pub(crate) was_interrupted: bool,
     /// Whether the watcher has ended in order. If not, processes that it had to kill may still run.
     pub(crate) has_stopped: bool,
+    /// Why a part of the output has not arrived.
+    pub(crate) unwritten: Option<io::Error>,
     pub(crate) recording: Recording,
 }
 
@@ -69,6 +72,7 @@ struct Kept {
     code: Option<u8>,
     /// The error that was reported if the command could not be started.
     failure: Option<Vec<u8>>,
+    unwritten: Option<io::Error>,
 }
 
 impl Child {
@@ -79,7 +83,8 @@ impl Child {
         allowed: Duration,
         recording: Recording,
     ) -> Result<Self, NotStarted> {
-        Self::start_into(program, allowed, recording, io::stdout(), io::stderr())
+        let (out, err) = (Sink::new(io::stdout()), Sink::new(io::stderr()));
+        Self::start_into(program, allowed, recording, out, err)
     }
 
     /// As [`Child::start`], but passes the command's outputs on to `out` and `err`.
@@ -92,7 +97,8 @@ impl Child {
     ) -> Result<Self, NotStarted> {
         let Launched { process, group, watcher, stdout, stderr, mark } =
             launch::launch(program, allowed)?;
-        let kept = Arc::new(Mutex::new(Kept { recording, code: None, failure: None }));
+        let kept =
+            Arc::new(Mutex::new(Kept { recording, code: None, failure: None, unwritten: None }));
         let (ends, ended) = watch::channel(0);
         let watcher = Arc::new(watcher);
         let (stdout, stderr) = (Arc::new(stdout), Arc::new(stderr));
@@ -109,24 +115,21 @@ impl Child {
         });
         let keep = Arc::clone(&kept);
         part(&ends, move || {
-            let keep = |chunk: &[u8]| {
-                keep.lock().recording.push(Stream::Out, chunk);
+            relay(&*stdout, out, &keep, |kept, chunk| {
+                kept.recording.push(Stream::Out, chunk);
                 true
-            };
-            relay(&*stdout, out, keep);
+            });
         });
         let keep = Arc::clone(&kept);
         part(&ends, move || {
-            let keep = |chunk: &[u8]| {
-                let mut kept = keep.lock();
+            relay(&*stderr, err, &keep, |kept, chunk| {
                 if let Some(report) = exec::failure(&mark, chunk) {
                     kept.failure = Some(report.to_vec());
                     return false;
                 }
                 kept.recording.push(Stream::Err, chunk);
                 true
-            };
-            relay(&*stderr, err, keep);
+            });
         });
         let command = program.command.clone();
         Ok(Self {
@@ -168,6 +171,16 @@ impl Child {
         let mut pipes = self.outputs.each_ref().map(|pipe| PollFd::new(pipe, PollFlags::empty()));
         poll(&mut pipes, Some(&Timespec::default())).is_ok()
             && pipes.iter().all(|pipe| pipe.revents().contains(PollFlags::HUP))
+    }
+
+    /// Names the processes that hold the outputs open after the first process has exited.
+    pub(super) fn stragglers(&self) -> Option<String> {
+        if self.exit_code().is_none() || self.has_closed_outputs() {
+            return None;
+        }
+        let name = |id| self.outputs.iter().find_map(|pipe| name_if_holding(id, pipe));
+        let names: Vec<_> = self.processes().into_iter().filter_map(name).collect();
+        Some(if names.is_empty() { "another process".to_owned() } else { names.join(", ") })
     }
 
     /// Sends a signal to the command, and to its descendants in its process group.
@@ -252,7 +265,8 @@ impl Child {
     fn finished(mut self, code: Option<u8>) -> Finished {
         let recording = std::mem::replace(&mut self.kept.lock().recording, Recording::new(0));
         let has_stopped = self.watcher_code().is_some();
-        Finished { code, was_interrupted: self.was_interrupted, has_stopped, recording }
+        let unwritten = self.kept.lock().unwritten.take();
+        Finished { code, was_interrupted: self.was_interrupted, has_stopped, unwritten, recording }
     }
 
     /// The exit code of the watcher. `None` if it still runs, or was killed.
@@ -276,7 +290,7 @@ impl Child {
     /// If the command has failed and `failure_runs_again`, all its descendants are killed. They
     /// would act beside the next holder.
     pub(crate) async fn result(mut self, failure_runs_again: bool) -> Result<Finished, NotStarted> {
-        let has_failed = !self.has_succeeded();
+        let has_failed = !self.has_succeeded() || self.kept.lock().unwritten.is_some();
         if has_failed && failure_runs_again {
             self.watcher.end();
         } else {
@@ -304,16 +318,25 @@ fn part(ends: &watch::Sender<usize>, work: impl FnOnce() + Send + 'static) {
     });
 }
 
-/// Passes on the output until its end, unless `keep` returns false. When the reader has gone, the
-/// output is still recorded.
-fn relay(mut from: impl Read, mut to: impl io::Write, keep: impl Fn(&[u8]) -> bool) {
-    let (mut chunk, mut is_read) = (vec![0; CHUNK], true);
+/// Passes on the output until its end, unless `keep` returns false. After an error, the output is
+/// still recorded, so that the command is not cut off halfway.
+fn relay(
+    mut from: impl Read,
+    mut to: impl io::Write,
+    kept: &Mutex<Kept>,
+    keep: impl Fn(&mut Kept, &[u8]) -> bool,
+) {
+    let (mut chunk, mut is_written) = (vec![0; CHUNK], true);
     loop {
         match from.read(&mut chunk) {
             Ok(0) => return,
             Ok(length) => {
                 let bytes = chunk.get(..length).unwrap_or_default();
-                is_read = keep(bytes) && is_read && write_all(&mut to, bytes).is_ok();
+                is_written &= keep(&mut kept.lock(), bytes);
+                if is_written && let Err(error) = write_all(&mut to, bytes) {
+                    is_written = false;
+                    kept.lock().unwritten = Some(error);
+                }
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(_) => return,

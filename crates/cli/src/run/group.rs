@@ -1,7 +1,8 @@
 //! The process group of the command, and signals to it.
 
-use std::fs::File;
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, PipeReader};
+use std::os::fd::AsRawFd as _;
 
 use rustix::process::{Pid, Signal, getpgrp, getpid, kill_process, kill_process_group};
 
@@ -60,6 +61,16 @@ pub(super) fn descendants_of(root: Pid) -> Vec<Pid> {
     descendants(root, &[]).iter().map(|process| process.id).collect()
 }
 
+/// The process's ID and name, for people, if it has an end of this pipe open.
+pub(super) fn name_if_holding(id: Pid, pipe: &PipeReader) -> Option<String> {
+    let id = id.as_raw_nonzero();
+    let pipe = fs::read_link(format!("/proc/self/fd/{}", pipe.as_raw_fd())).ok()?;
+    let mut files = fs::read_dir(format!("/proc/{id}/fd")).ok()?.flatten();
+    files.find(|file| fs::read_link(file.path()).is_ok_and(|target| target == pipe))?;
+    let name = fs::read(format!("/proc/{id}/comm")).ok()?;
+    Some(format!("process {id} ({})", String::from_utf8_lossy(&name).trim_end().escape_debug()))
+}
+
 #[derive(Debug)]
 struct Process {
     id: Pid,
@@ -82,10 +93,10 @@ fn descendants(root: Pid, except: &[Pid]) -> Vec<Process> {
 
 fn processes() -> impl Iterator<Item = Process> {
     let pid = |text: &str| Pid::from_raw(text.parse().ok().filter(|pid| *pid > 0)?);
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(move |entry| {
         let id = pid(entry.file_name().to_str()?)?;
-        let stat = std::fs::read(entry.path().join("stat")).ok()?;
+        let stat = fs::read(entry.path().join("stat")).ok()?;
         // The kernel cuts a name after 15 bytes, even inside a character.
         let stat = String::from_utf8_lossy(&stat);
         // The process name in front may contain any characters: proc_pid_stat(5).

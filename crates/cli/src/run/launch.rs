@@ -9,17 +9,18 @@ use std::io::{self, IsTerminal as _, PipeReader};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{Access, access};
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 
 use super::exec::SELF;
 use super::group::Group;
 use super::watcher::Watcher;
+use crate::common::interrupt::is_ignored;
 
 /// Why a command was not started.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +59,18 @@ pub(crate) struct Program {
     pub(crate) shares_terminal: bool,
 }
 
+impl Program {
+    /// The file that is executed.
+    pub(super) fn find(&self) -> Result<PathBuf, NotStarted> {
+        self.find_command(self.command.first().map_or(OsStr::new(""), OsString::as_os_str))
+    }
+
+    /// The file that a command with this name would be, in the program's `PATH`.
+    pub(super) fn find_command(&self, name: &OsStr) -> Result<PathBuf, NotStarted> {
+        find(name, self.variables.get("PATH").cloned().flatten().map(Into::into))
+    }
+}
+
 /// A command that is about to be started.
 #[derive(Debug)]
 pub(super) struct Launched {
@@ -79,14 +92,16 @@ pub(crate) fn name(command: &[OsString]) -> String {
 /// Starts a command, with its output in pipes. It is killed after `allowed`, unless it is allowed
 /// more time.
 pub(super) fn launch(program: &Program, allowed: Duration) -> Result<Launched, NotStarted> {
-    let Program { command, variables, .. } = program;
-    let path = variables.get("PATH").cloned().flatten().map(Into::into);
-    find(command.first().map_or(OsStr::new(""), OsString::as_os_str), path)?;
+    program.find()?;
     let launched = start_watcher(program, allowed);
-    launched.map_err(|error| NotStarted::not_executable(&name(command), error))
+    launched.map_err(|error| NotStarted::not_executable(&name(&program.command), error))
 }
 
 fn start_watcher(program: &Program, allowed: Duration) -> io::Result<Launched> {
+    // While SIGCHLD is ignored, the kernel discards the watcher's exit status. Any handler ends that.
+    if is_ignored(Signal::CHILD) {
+        signal_hook::flag::register(Signal::CHILD.as_raw(), Arc::default())?;
+    }
     let mark = format!("{:032x}", rand::random::<u128>());
     let (watcher, line) = Watcher::new()?;
     let stdin: OwnedFd = if let Some(file) = &program.stdin {
@@ -124,7 +139,7 @@ fn start_watcher(program: &Program, allowed: Duration) -> io::Result<Launched> {
 }
 
 /// Searches for a command as execvp(3) does, to give a clear error before anything is started.
-fn find(command: &OsStr, path: Option<OsString>) -> Result<(), NotStarted> {
+fn find(command: &OsStr, path: Option<OsString>) -> Result<PathBuf, NotStarted> {
     let name = &command.to_string_lossy();
     let mut found = None;
     if command.as_bytes().contains(&b'/') {
@@ -145,6 +160,7 @@ fn find(command: &OsStr, path: Option<OsString>) -> Result<(), NotStarted> {
             Err(NotStarted::not_executable(name, "it is a directory"))
         }
         Ok(_) => access(&found, Access::EXEC_OK)
+            .map(|()| found)
             .map_err(|error| NotStarted::not_executable(name, io::Error::from(error))),
     }
 }

@@ -11,6 +11,7 @@ use tenure_state_machine::Invalid;
 use crate::common::durations::Millis;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
+const DAY_MS: u64 = 24 * HOUR_MS;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Period {
@@ -47,25 +48,36 @@ impl Period {
 
     /// The label of the period that has this moment. The default zone is the machine's, as for cron.
     pub(super) fn label(self, unix_ms: u64, zone: Option<&str>) -> Result<String, Invalid> {
+        let now = Timestamp::try_from(UNIX_EPOCH + Duration::from_millis(unix_ms));
+        let now = now.map_err(|_| Invalid::argument("every", "the clock is out of range"))?;
         match self {
-            Self::Fixed(_) if zone.is_some() => {
-                Err(Invalid::argument("time-zone", "needs --every day, week or month"))
-            }
             Self::Fixed(Millis(length)) if length == 0 || !length.is_multiple_of(1000) => {
                 Err(Invalid::argument("every", "must be whole seconds, 1s or more"))
+            }
+            Self::Fixed(Millis(length))
+                if length.is_multiple_of(DAY_MS) && !is_utc(&time_zone(zone)?, now) =>
+            {
+                let reason = "counts days in UTC, so a job on local time can be skipped: use day, \
+                              week or month or, for a schedule in UTC, add --time-zone UTC";
+                Err(Invalid::argument("every", reason))
+            }
+            Self::Fixed(_) if zone.is_some() && !is_utc(&time_zone(zone)?, now) => {
+                Err(Invalid::argument("time-zone", "needs --every day, week or month"))
             }
             Self::Fixed(Millis(length)) => {
                 let begin = UNIX_EPOCH + Duration::from_millis(unix_ms - unix_ms % length);
                 Ok(humantime::format_rfc3339_seconds(begin).to_string())
             }
             Self::Calendar { format, .. } => {
-                let now = Timestamp::try_from(UNIX_EPOCH + Duration::from_millis(unix_ms));
-                let now =
-                    now.map_err(|_| Invalid::argument("every", "the clock is out of range"))?;
                 Ok(time_zone(zone)?.to_datetime(now).strftime(format).to_string())
             }
         }
     }
+}
+
+/// Whether the zone's clocks show UTC from now on.
+fn is_utc(zone: &TimeZone, now: Timestamp) -> bool {
+    zone.to_offset(now).is_zero() && zone.following(now).all(|change| change.offset().is_zero())
 }
 
 fn time_zone(name: Option<&str>) -> Result<TimeZone, Invalid> {
@@ -95,8 +107,8 @@ mod tests {
             ("week", london, "2027-03-28T23:00:00Z", "2027-W13"),
             ("week", Some("UTC"), "2027-01-03T12:00:00Z", "2026-W53"),
             ("Month", Some("Asia/Kolkata"), "2027-02-28T18:30:00Z", "2027-03"),
-            ("24h", None, "2027-03-28T23:00:00Z", "2027-03-28T00:00:00Z"),
-            ("1day", None, "2027-03-28T23:00:00Z", "2027-03-28T00:00:00Z"),
+            ("24h", Some("UTC"), "2027-03-28T23:00:00Z", "2027-03-28T00:00:00Z"),
+            ("1day", Some("Etc/UTC"), "2027-03-28T23:00:00Z", "2027-03-28T00:00:00Z"),
         ] {
             let unix_ms = moment.parse::<Timestamp>().unwrap().as_millisecond().unsigned_abs();
             assert_eq!(period.parse::<Period>().unwrap().label(unix_ms, zone).unwrap(), label);

@@ -9,7 +9,7 @@ use tenure_state_machine::Payload;
 use crate::common::connect::Connect;
 use crate::common::output::{self, exit, say};
 use crate::common::reply::{Named, report};
-use crate::run::{ReadError, Run};
+use crate::run::{FAILED, ReadError, Run};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -57,7 +57,8 @@ impl Args {
             Err(error @ ReadError::Foreign) if self.exit_code => fail(&error),
             Ok(run) if payload.is_some_and(Run::is_in) => {
                 run.replay()?;
-                Ok(if self.exit_code { exit(run.code) } else { ExitCode::SUCCESS })
+                let code = if self.exit_code { run.code } else { 0 };
+                Ok(exit(if run.unnoticed_gap().is_some() { code.max(FAILED) } else { code }))
             }
             Ok(_) | Err(ReadError::Foreign) => {
                 output::write(payload.map_or(&[][..], Payload::body))?;

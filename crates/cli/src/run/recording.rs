@@ -8,13 +8,14 @@
 //! builds kept only the beginning.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 
 use anyhow::Context as _;
 use tenure_client::NotKept;
 use tenure_state_machine::limits::BODY_BYTES;
 use tenure_state_machine::{Invalid, Payload};
 
+use super::sink::Sink;
 use crate::common::output::say;
 
 /// The type of these payloads.
@@ -211,6 +212,13 @@ impl Run {
         rest.is_empty().then_some(Self { code, chunks, gap })
     }
 
+    /// The number of missing bytes, if a replay would go to a file or a program, which would take
+    /// it for the whole output.
+    pub(crate) fn unnoticed_gap(&self) -> Option<u64> {
+        let (missing, _) = self.gap?;
+        (missing > 0 && !io::stdout().is_terminal()).then_some(missing)
+    }
+
     /// Writes the output to the same streams as the first time. It is not an error if the reader of
     /// a stream has gone.
     pub(crate) fn replay(&self) -> anyhow::Result<()> {
@@ -236,17 +244,13 @@ fn is_no_result(payload: &Payload) -> bool {
 }
 
 fn write_chunks(chunks: &[(Stream, Vec<u8>)]) -> anyhow::Result<()> {
+    let (mut out, mut err) = (Sink::new(io::stdout()), Sink::new(io::stderr()));
     for (stream, chunk) in chunks {
         let written = match stream {
-            Stream::Out => write_all(&mut io::stdout().lock(), chunk),
-            Stream::Err => write_all(&mut io::stderr().lock(), chunk),
+            Stream::Out => out.write_all(chunk),
+            Stream::Err => err.write_all(chunk),
         };
-        match written {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-                return Err(error).context("cannot write the output");
-            }
-            _ => {}
-        }
+        written.context("cannot write the output")?;
     }
     Ok(())
 }

@@ -44,6 +44,9 @@ pub(crate) struct Args {
     /// Stop when standard input closes, for a parent process
     #[arg(long, hide = true)]
     exit_with_parent: bool,
+    /// Begin a cluster without `tenure cluster create`, for a parent that knows that it is new
+    #[arg(long, hide = true)]
+    is_new_cluster: bool,
     /// Behave like an older build that knows cluster versions only up to this one, to test an
     /// upgrade
     #[arg(long, hide = true, value_name = "VERSION", value_parser = clap::value_parser!(u16).range(1..=i64::from(ClusterVersion::NEWEST.0)))]
@@ -125,6 +128,8 @@ pub(crate) struct Config {
     pub(crate) log_format: LogFormat,
     /// Whether to stop when standard input closes.
     pub(crate) exit_with_parent: bool,
+    /// Whether the node's parent has ruled out that the cluster had data.
+    pub(crate) is_new_cluster: bool,
     /// The cluster versions that the node can run.
     pub(crate) versions: Versions,
 }
@@ -161,7 +166,8 @@ impl Args {
             config.cluster_id = Some(tls.cluster_id()?);
         }
         let max = self.pretend_version.unwrap_or(config.versions.max);
-        Ok(Config { versions: Versions { max, ..config.versions }, ..config })
+        let versions = Versions { max, ..config.versions };
+        Ok(Config { versions, is_new_cluster: self.is_new_cluster, ..config })
     }
 }
 
@@ -227,6 +233,7 @@ impl Settings {
             log_level: log_level::filter(&self.log_level.unwrap_or_default())?,
             log_format: self.log_format.unwrap_or_default(),
             exit_with_parent,
+            is_new_cluster: false,
             versions: Versions::CLUSTER,
         })
     }
@@ -259,10 +266,7 @@ impl Settings {
         let peers = self.expected_peers.iter().flat_map(|text| list(text));
         let expected_peers: Vec<_> =
             peers.map(|peer| address("--expected-peers", peer)).collect::<Result<_, _>>()?;
-        if self.voters.is_none() {
-            ensure!(!self.wait_for_voters(), "wait_for_voters needs voters");
-            ensure!(expected_peers.is_empty(), "expected_peers needs voters");
-        }
+        ensure!(self.voters.is_some() || expected_peers.is_empty(), "expected_peers needs voters");
         Ok(tenure_network::Config {
             region: self.region.clone(),
             profile,
@@ -284,7 +288,6 @@ impl Settings {
             history: true,
             build: BUILD,
             voters: self.voters.and_then(NonZeroU32::new),
-            wait_for_voters: self.wait_for_voters(),
             expected_peers,
             idle_tick: Duration::from_millis(self.idle_tick_ms()),
             expire_in_outages: self.expire_in_outages(),
@@ -551,7 +554,6 @@ mod tests {
             "profile = 'wan'\nsilent_leader_timeout_ms = 799",
             "snapshot_entries = 0",
             "voters = 0",
-            "wait_for_voters = true",
             "expected_peers = 'a:1'",
             "voters = 3\nexpected_peers = 'a:1,b:port'",
             "ignore_successor = 'yes'",

@@ -9,16 +9,15 @@ use tenure_api::ClusterStatus;
 use tenure_api::handshake::{Hello, Role};
 use tenure_transport::wire::Broken;
 use tenure_transport::{Connection, DialError, DialTimeouts};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::common::access::Access;
-use crate::common::http;
+use crate::common::http::{self, HttpError};
+use crate::server::notify::{READY, notify};
 
 /// Timeout for asking a member for the status of its cluster.
 const ANSWER: Duration = Duration::from_secs(5);
-/// How long the only address of `--join` may take to become a member. Nodes often start together.
-const BECOMES_MEMBER: Duration = Duration::from_secs(10);
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY: Duration = Duration::from_millis(250);
 
 /// Asks the HTTP port of a member for the status of its cluster.
 pub(crate) async fn status(client: &http::Client, address: &str) -> anyhow::Result<ClusterStatus> {
@@ -27,22 +26,31 @@ pub(crate) async fn status(client: &http::Client, address: &str) -> anyhow::Resu
     serde_json::from_slice(&answer.body).with_context(|| format!("{address} is not a Tenure node"))
 }
 
-/// Like [`status`]. If `address` is the only one, this waits a while for it to know its members.
+/// Like [`status`], but waits while the node at `address` is starting, or is no member yet.
 pub(crate) async fn settled_status(
     client: &http::Client,
     address: &str,
-    is_only: bool,
 ) -> anyhow::Result<ClusterStatus> {
-    let mut found = status(client, address).await?;
-    if is_only && found.members.is_empty() {
-        tracing::info!(address, "waiting for the node at --join to become a member");
-        let deadline = Instant::now() + BECOMES_MEMBER;
-        while found.members.is_empty() && Instant::now() < deadline {
-            sleep(RETRY).await;
-            found = status(client, address).await?;
+    let mut said = String::new();
+    loop {
+        let why = match status(client, address).await {
+            Ok(found) if found.members.is_empty() => "it is not a member of a cluster yet".into(),
+            Err(error) if error.downcast_ref().is_some_and(is_starting) => format!("{error:#}"),
+            settled => return settled,
+        };
+        if why != said {
+            tracing::warn!(address, "waiting for the node at --join: {why}");
+            // systemd would end a start that takes long.
+            notify(READY);
+            said = why;
         }
+        sleep(RETRY).await;
     }
-    Ok(found)
+}
+
+/// A node that joins opens its port before it serves it.
+fn is_starting(error: &HttpError) -> bool {
+    matches!(error, HttpError::Connect { .. } | HttpError::Timeout { .. })
 }
 
 /// RPC addresses of members of a secured cluster, whose CA is in the file `ca`. `address` is a port
@@ -58,7 +66,12 @@ pub(crate) async fn secured_members(
     let hello = Hello::new(None, Role::Client);
     match Connection::dial(&tls, address, hello, DialTimeouts::default()).await {
         Err(DialError::Hello { source: Broken::Http, .. }) if keys.credential.is_some() => {
-            let status = settled_status(&http::Client::new(keys), address, is_only).await?;
+            let client = http::Client::new(keys);
+            // A list may name other nodes that are still joining, and wait for this one.
+            let status = match is_only {
+                true => settled_status(&client, address).await?,
+                false => status(&client, address).await?,
+            };
             Ok(status.members.into_iter().map(|member| member.rpc).collect())
         }
         Err(DialError::Hello { source: Broken::Http, .. }) => bail!(

@@ -24,20 +24,17 @@ pub(crate) async fn join_mode(config: &Config) -> anyhow::Result<(Option<String>
             Ok((config.cluster_id.clone(), JoinMode::Join(members.clone())))
         }
         JoinSetting::Join(addresses) => {
-            let is_only = addresses.len() == 1;
             if let Some(tls) = &config.tls {
+                let is_only = addresses.len() == 1;
                 let asked = addresses.iter().map(|it| join::secured_members(it, &tls.ca, is_only));
                 let members = try_join_all(asked).await?.concat();
-                ensure!(!members.is_empty(), not_a_member(&addresses.join(",")));
+                ensure!(!members.is_empty(), "no node at --join is a member of a cluster yet");
                 return Ok((config.cluster_id.clone(), JoinMode::Join(members)));
             }
             let client = &http::Client::default();
             let asked = addresses.iter().map(|address| {
                 Box::pin(async move {
-                    let status = join::settled_status(client, address, is_only).await?;
-                    // A list may name other nodes that are still joining.
-                    ensure!(!status.members.is_empty(), not_a_member(address));
-                    anyhow::Ok((address, status))
+                    anyhow::Ok((address, join::settled_status(client, address).await?))
                 })
             });
             let ((address, status), _) = select_ok(asked).await?;
@@ -65,12 +62,6 @@ pub(crate) async fn join_mode(config: &Config) -> anyhow::Result<(Option<String>
             Ok((Some(status.cluster_id), JoinMode::Join(members)))
         }
     }
-}
-
-fn not_a_member(address: &str) -> String {
-    format!(
-        "{address} is not a member of a cluster yet: wait until it is ready, or --join a member"
-    )
 }
 
 /// The first nodes must include this one, with the same addresses.

@@ -72,6 +72,7 @@ async fn start_as(
         config: tenure_network::Config {
             open_metrics: config.metrics_open,
             insecure,
+            awaits_creation: !config.is_new_cluster && (is_reached || config.tls.is_some()),
             memory: memory.requests(),
             ..network(config, descriptors)
         },

@@ -1,8 +1,8 @@
 //! The client and its logical calls. Each call has one deadline, is retried until then, and is
 //! settled as `settle` decides.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tenure_api::defaults::{REQUEST_WAIT_MAX_MS, WAIT_MAX_MS};
@@ -66,6 +66,7 @@ pub struct Client {
     in_doubt: Option<Arc<AtomicBool>>,
     /// Calls report their failed sends to this.
     pub(crate) outage: Option<Arc<Outage>>,
+    pub(crate) events: Events,
 }
 
 /// What clones of a client share.
@@ -89,7 +90,8 @@ pub(crate) struct Shared {
     pub(crate) admission: Admission,
     pub(crate) queues: Arc<Queues>,
     pub(crate) withdrawals: Semaphore,
-    pub(crate) events: Events,
+    /// Ends with the last copy of the client that is not [dormant](Client::dormant).
+    connections: Weak<Connections>,
     pub(crate) wait_log: WaitLog,
 }
 
@@ -133,7 +135,7 @@ impl Client {
         config: Config,
         observer: impl Observer + 'static,
     ) -> Result<Self, Invalid> {
-        Self::over(None, None, Events(Some(Arc::new(observer))), config)
+        Self::over(None, None, Events { observer: Some(Arc::new(observer)), route: None }, config)
     }
 
     /// Waits for the background work of this client and its clones: results that are not recorded
@@ -202,11 +204,11 @@ impl Client {
             (route, home)
         };
         let ((behind, home_behind), heartbeats) = (for_thread(), for_thread());
-        let connections = Connections([
+        let connections = Arc::new(Connections([
             (Arc::clone(&route), home.clone()),
             (Arc::clone(&behind), home_behind.clone()),
             heartbeats.clone(),
-        ]);
+        ]));
         let lease_manager = LeaseManager::new(
             heartbeats,
             has_thread,
@@ -233,18 +235,19 @@ impl Client {
             admission: Admission::default(),
             queues: Arc::default(),
             withdrawals: Semaphore::new(WITHDRAWALS),
-            events,
+            connections: Arc::downgrade(&connections),
         };
         Ok(Self {
             shared: Arc::new(shared),
             route,
             home,
-            _connections: Some(Arc::new(connections)),
+            _connections: Some(connections),
             timeout,
             trace: None,
             has_left: None,
             in_doubt: None,
             outage: None,
+            events,
         })
     }
 
@@ -275,6 +278,15 @@ impl Client {
         Self { trace: parent, ..self.clone() }
     }
 
+    /// Returns a clone of this client whose events have a route's template. It is public only for
+    /// the middleware.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on_route(mut self, template: Option<&str>) -> Self {
+        self.events.route = template.map(Arc::from);
+        self
+    }
+
     /// A copy of this client for background work, on a connection that outlives the caller's runtime.
     pub(crate) fn behind(&self) -> Self {
         let Shared { behind, home_behind, .. } = &*self.shared;
@@ -285,6 +297,14 @@ impl Client {
     /// until then.
     pub(crate) fn dormant(self) -> Self {
         Self { _connections: None, ..self }
+    }
+
+    /// After a dormant client's call: closes what that has opened, unless a living client can use it.
+    pub(crate) fn disconnect_if_dropped(&self) {
+        if self.shared.connections.strong_count() == 0 {
+            self.route.disconnect();
+            self.home.iter().for_each(|home| home.disconnect());
+        }
     }
 
     /// Runs background work, for which [`Client::close`] waits. It runs beside the heartbeats,
@@ -372,7 +392,7 @@ impl Client {
         for (position, command) in commands.iter().enumerate() {
             let Some(oversized) = not_kept_of(details, position) else { continue };
             for name in command.names() {
-                self.shared.events.emit(name, Event::OversizedResult(oversized));
+                self.events.emit(name, Event::OversizedResult(oversized));
             }
         }
     }
@@ -591,7 +611,7 @@ impl Client {
             if let Err(failure) = &sent {
                 self.set_in_doubt(was_in_doubt || unsettled || failure.unknown);
             }
-            let (obstacle, asked_pause) = match sent {
+            let failure = match sent {
                 Ok((reply, _)) if waits_until > longest && has_waited(&reply) => {
                     self.outage.iter().for_each(|outage| outage.ended());
                     // The node ends a wait early when another call waits with the same attempt.
@@ -614,16 +634,15 @@ impl Client {
                 Err(Failure { end: Some(refusal), .. }) => {
                     return Err(settle_refusal(refusal, unsettled));
                 }
-                Err(Failure { end: None, obstacle, unknown, pause }) => {
-                    unsettled |= unknown && repeat != Repeat::Read;
-                    (obstacle, pause)
-                }
+                Err(failure) => failure,
             };
-            let is_overloaded = matches!(obstacle, Obstacle::Refusal(Refusal::Overloaded { .. }));
+            unsettled |= failure.unknown && repeat != Repeat::Read;
+            let asked_pause = failure.pause;
+            let is_overloaded =
+                matches!(failure.obstacle, Obstacle::Refusal(Refusal::Overloaded { .. }));
             if let (Some(region), Some(failed), true) = (&self.home, &mut home, goes_home) {
                 failed.cost = sent_at.max(limits.waits_until).elapsed();
-                let is_unknown = matches!(obstacle, Obstacle::Refusal(Refusal::OutcomeUnknown));
-                goes_home = is_unknown && region.takes_retry(failed);
+                goes_home = region.takes_retry(failed, &failure);
                 if !goes_home && asked_pause.is_zero() && !is_overloaded {
                     self.route.avoid(failed.connection.address());
                 }
@@ -639,10 +658,10 @@ impl Client {
                 pauses = self.shared.retry.pauses();
                 self.outage.iter().for_each(|outage| outage.ended());
             } else if let Some(outage) = &self.outage {
-                outage.failed(&obstacle);
+                outage.failed(&failure.obstacle);
             }
             // If the deadline ends the last try, the obstacle before it says more.
-            let obstacle = match (obstacle, before.take()) {
+            let obstacle = match (failure.obstacle, before.take()) {
                 (Obstacle::NoConnection, Some(before)) => before,
                 (obstacle, _) => obstacle,
             };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_api::frame::{Ask, Consistency, Reply};
-use tenure_api::{View, ViewState};
+use tenure_api::{Refusal, View, ViewState};
 use tenure_state_machine::{Acquire, Replay};
 use tenure_transport::Connection;
 use tokio::sync::{Semaphore, watch};
@@ -16,16 +16,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
+use crate::call::error::Obstacle;
 use crate::call::overdue::Named;
 use crate::call::route::Route;
+use crate::call::send::Failure;
 
 /// The limits of the time for which a node is avoided. It doubles while the node keeps failing.
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(30);
 /// A node that fails within this time of its return has kept failing.
 const RELAPSE: Duration = Duration::from_secs(10);
-/// Just under a node's default request timeout.
-const NODE_TIMEOUT: Duration = Duration::from_millis(2900);
 /// The maximum time after a search that has found nothing.
 const SEARCH_GAP: Duration = Duration::from_secs(10);
 /// Calls wait this long for a search of a new client. A node that needs longer is too far away.
@@ -56,7 +56,7 @@ struct Avoidance {
 }
 
 /// One call's use of the region's node.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Visit {
     pub(crate) connection: Arc<Connection>,
     /// How long the call has waited for the node.
@@ -185,13 +185,20 @@ impl Home {
         monitor.rules.lock().has_leader(connection.node_id())
     }
 
-    /// After an unknown outcome: whether the node has given its leader up, and holds a retry for the
-    /// next one. After its own timeout, it names the same leader, or none if it is cut off. It gets
-    /// one retry per call.
-    pub(crate) fn takes_retry(&self, visit: &mut Visit) -> bool {
+    /// Whether the node has handed a request back, because it has given its leader up. It then holds
+    /// a retry for the next leader. It gets one retry per call or heartbeat.
+    pub(crate) fn takes_retry(&self, visit: &mut Visit, failure: &Failure) -> bool {
         let is_same = visit.leader.is_some() && self.named_by(&visit.connection).is_current;
-        let is_early = !is_same && visit.cost < NODE_TIMEOUT;
-        (self.has_new_leader(visit) || is_early) && std::mem::take(&mut visit.may_retry)
+        let is_handed_back = self.has_new_leader(visit) || !(is_same || failure.is_timeout);
+        matches!(failure.obstacle, Obstacle::Refusal(Refusal::OutcomeUnknown))
+            && is_handed_back
+            && std::mem::take(&mut visit.may_retry)
+    }
+
+    /// Asks the node whether it follows a new leader. Then the old one has caused its failure.
+    pub(crate) async fn has_recovered(&self, visit: &Visit, limit: Duration) -> bool {
+        let probe = self.route.connector.monitor.probe(&visit.connection);
+        timeout_at(Instant::now() + limit, probe).await.is_ok() && self.has_new_leader(visit)
     }
 
     /// A new client cannot tell, because the node had named no leader yet.

@@ -30,6 +30,8 @@ pub(crate) struct Failure {
     pub(crate) obstacle: Obstacle,
     /// Whether the command may have committed, or may still commit.
     pub(crate) unknown: bool,
+    /// Whether the node's own request timeout has left the outcome unknown.
+    pub(crate) is_timeout: bool,
     /// The pause for which the node has asked.
     pub(crate) pause: Duration,
 }
@@ -37,11 +39,11 @@ pub(crate) struct Failure {
 impl Failure {
     fn end(refusal: Refusal) -> Self {
         let (obstacle, unknown) = (Obstacle::Refusal(refusal.clone()), may_commit(&refusal));
-        Self { end: Some(refusal), obstacle, unknown, pause: Duration::ZERO }
+        Self { end: Some(refusal), unknown, ..Self::unsent(obstacle) }
     }
 
     fn unsent(obstacle: Obstacle) -> Self {
-        Self { end: None, obstacle, unknown: false, pause: Duration::ZERO }
+        Self { end: None, obstacle, unknown: false, is_timeout: false, pause: Duration::ZERO }
     }
 }
 
@@ -93,13 +95,7 @@ pub(crate) async fn send(
         Ok((frame, details)) => {
             watched.answered(&frame);
             route.heard(&connection, frame.leader.as_ref());
-            let reply = frame.reply.map_err(|refusal| {
-                let failure = refused(route, &connection, refusal);
-                match extension::cause_of(&details) {
-                    Some(cause) => Failure { obstacle: Obstacle::Leader(cause), ..failure },
-                    None => failure,
-                }
-            });
+            let reply = frame.reply.map_err(|it| refused(route, &connection, it, &details));
             Ok((reply?, details))
         }
         Err(error) => {
@@ -142,17 +138,22 @@ pub(crate) async fn send_late(
     let watched = Watched { route, connection: &connection, sent_at, is_wait: false, is_home };
     match connection.exchange(places, make, budget, Sender::Own.into(), Some(&watched)).await {
         Ok(None) => Ok(None),
-        Ok(Some((frame, _))) => {
+        Ok(Some((frame, details))) => {
             watched.answered(&frame);
             route.heard(&connection, frame.leader.as_ref());
-            frame.reply.map(Some).map_err(|refusal| refused(route, &connection, refusal))
+            frame.reply.map(Some).map_err(|it| refused(route, &connection, it, &details))
         }
         Err(error) => Err(failed(route, &connection, error, true)),
     }
 }
 
 /// Decides what follows from a refusal.
-fn refused(route: &Arc<Route>, connection: &Arc<Connection>, refusal: Refusal) -> Failure {
+fn refused(
+    route: &Arc<Route>,
+    connection: &Arc<Connection>,
+    refusal: Refusal,
+    details: &[Detail],
+) -> Failure {
     let (credential, used) = (&route.connector.credential, connection.credential());
     // A node also slows a refused credential down, which says nothing about the next credential.
     let has_other_credential = match refusal {
@@ -181,7 +182,11 @@ fn refused(route: &Arc<Route>, connection: &Arc<Connection>, refusal: Refusal) -
         | Refusal::OutcomeUnknown => route.leave(connection),
     }
     let (unknown, pause) = (may_commit(&refusal), asked_pause(&refusal));
-    Failure { end: None, obstacle: Obstacle::Refusal(refusal), unknown, pause }
+    let (obstacle, is_timeout) = match (refusal, extension::cause_of(details)) {
+        (Refusal::NoLeader, Some(cause)) => (Obstacle::Leader(cause), false),
+        (refusal, cause) => (Obstacle::Refusal(refusal), cause.is_some()),
+    };
+    Failure { end: None, obstacle, unknown, is_timeout, pause }
 }
 
 /// Decides what follows from a send without an answer. `is_silent` is false if the node had too
@@ -209,7 +214,5 @@ fn failed(
         }
         ConnectionError::NoAnswer => {}
     }
-    let unknown = error.is_sent();
-    let obstacle = Obstacle::Connection(error);
-    Failure { end: None, obstacle, unknown, pause: Duration::ZERO }
+    Failure { unknown: error.is_sent(), ..Failure::unsent(Obstacle::Connection(error)) }
 }

@@ -14,7 +14,7 @@ use tracing::warn;
 use crate::call::error::CallError;
 use crate::consume::outcome::{ConsumeError, Consumed, RetryCause};
 use crate::events::Event;
-use crate::lease::background::is_in_action_of;
+use crate::lease::background::{is_in_action_of, note_acquire};
 use crate::lease::ending::Cause;
 use crate::lease::guard::Lease;
 use crate::lease::handle::Ended;
@@ -79,8 +79,9 @@ impl<P> Call<P> {
             leased = self.try_until_answered() => leased,
         };
         if !self.wait.is_zero() {
-            shared.events.emit(&self.name, Event::Waited(began.elapsed()));
+            self.request.client.events.emit(&self.name, Event::Waited(began.elapsed()));
         }
+        note_acquire(leased.as_ref().is_err_and(|error| !error.is_permanent()));
         if leased.is_ok() {
             shared.wait_log.note_progress(self.name.scope());
         }

@@ -30,6 +30,11 @@ pub(crate) fn enclosing_lease() -> Option<Arc<Held>> {
     IN_ACTION.try_with(Arc::clone).ok()
 }
 
+/// Tells the enclosing action whether an acquire inside it has failed in a way that invites a retry.
+pub(crate) fn note_acquire(is_obstacle: bool) {
+    let _ = IN_ACTION.try_with(|held| held.met_obstacle.store(is_obstacle, Ordering::SeqCst));
+}
+
 /// Whether the caller runs in an action, at any depth, that still holds this record.
 pub(crate) fn is_in_action_of(name: &Name) -> bool {
     std::iter::successors(enclosing_lease(), |held| held.enclosing.get()?.upgrade())

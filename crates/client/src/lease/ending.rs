@@ -32,7 +32,7 @@ pub enum OnError {
 /// | cause | fresh grant | took over, or resumed | fresh grant in a manual scope |
 /// |---|---|---|---|
 /// | `NotBegun` | release | abandon | release |
-/// | `Failed` | release | abandon | abandon |
+/// | `Failed` | release, or abandon if the action has read `may_have_run` or `took_over` | abandon | abandon |
 /// | `Chosen` | as chosen | as chosen | as chosen |
 /// | `CutOff` | abandon | abandon | abandon |
 /// | `Unsure` | keep | keep | keep |
@@ -100,6 +100,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) is_lock: bool,
     /// Whether a receipt may have committed.
     pub(crate) has_receipt: bool,
+    /// Whether the action checks first, and so relies on the trace of its own failure.
+    pub(crate) has_asked: bool,
 }
 
 impl Ending {
@@ -111,6 +113,7 @@ impl Ending {
             Cause::Released | Cause::Unsure | Cause::Chosen(OnError::Keep) => cause,
             _ if is_past_max_hold => Cause::CutOff,
             _ if facts.is_lock => cause.of_lock(facts.grant),
+            Cause::Failed if facts.has_asked => Cause::Chosen(OnError::Abandon),
             _ => cause,
         };
         Self::of(cause, facts.grant, is_unsure, facts.has_receipt)
@@ -215,6 +218,7 @@ mod tests {
                 is_kept: given["kept"].as_bool().unwrap(),
                 is_lock: given["lock"].as_bool().unwrap(),
                 has_receipt: given["receipt"].as_bool().unwrap(),
+                has_asked: given["asked"].as_bool().unwrap(),
             };
             let row = find(&table["rows"], &given).unwrap();
             let expected = row["except"].get("rust").unwrap_or(&row["ending"]).as_str().unwrap();

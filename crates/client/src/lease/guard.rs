@@ -149,6 +149,12 @@ impl Lease {
         self.handle.name()
     }
 
+    /// An idempotency key for another service. See [`LeaseHandle::idempotency_key`].
+    #[must_use]
+    pub fn idempotency_key(&self, step: &str) -> String {
+        self.handle.idempotency_key(step)
+    }
+
     /// The fencing token, which increases with each new holder. Pass it to the system that you
     /// write to, so that the system can reject a token smaller than one it has seen.
     #[must_use]

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use tracing::{Span, info_span};
 use crate::lease::background::as_action;
 use crate::lease::boottime::BootTime;
 use crate::lease::held::{Held, Lost};
+use crate::lease::idempotency_key;
 
 /// Gives an action its fencing token, and reports whether its lease is lost. A handle is cheap to
 /// clone for each thread or task of the action. A handle does not keep the lease alive: when the
@@ -77,6 +79,14 @@ impl LeaseHandle {
         &self.held.name
     }
 
+    /// An idempotency key for another service, such as a payment provider: a UUID that is derived
+    /// from the scope, the key and `step`. Every holder of the record gets the same UUID, in every
+    /// language. Pass `""` for an action's only call, and give each further call its own `step`.
+    #[must_use]
+    pub fn idempotency_key(&self, step: &str) -> String {
+        idempotency_key::derive(self.name(), step)
+    }
+
     /// The fencing token, which increases with each new holder. Pass it to the system that you
     /// write to, so that the system can reject a token smaller than one it has seen.
     #[must_use]
@@ -97,6 +107,7 @@ impl LeaseHandle {
     /// [`LeaseHandle::may_have_run`] to check for an earlier run.
     #[must_use]
     pub fn took_over(&self) -> Option<&TookOver> {
+        self.held.has_asked.store(true, Ordering::SeqCst);
         self.held.grant.took_over.as_ref()
     }
 
@@ -104,9 +115,29 @@ impl LeaseHandle {
     /// before you repeat it. This is true after a takeover ([`LeaseHandle::took_over`]) or
     /// `Client::adopt`, and when the same attempt ID resumed its lease after a crash or a lost
     /// response. It is false if the earlier attempt's record was released or has expired.
+    ///
+    /// Once the action has called this or `took_over`, an error abandons the lease by default
+    /// instead of releasing it, so that the next caller checks for the side effect, too.
     #[must_use]
     pub fn may_have_run(&self) -> bool {
+        self.held.has_asked.store(true, Ordering::SeqCst);
+        self.peek_may_have_run()
+    }
+
+    /// As `may_have_run`, but does not change how the lease ends. It is public only for Tenure's own
+    /// wrappers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn peek_may_have_run(&self) -> bool {
         self.held.grant.may_have_run()
+    }
+
+    /// Whether the last `once`, `consume`, lease or lock inside the action has failed with an error
+    /// that invites a retry. It is public only for the middleware.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn met_obstacle(&self) -> bool {
+        self.held.met_obstacle.load(Ordering::SeqCst)
     }
 
     /// Marks the action's side effect as possible. Call it before a request whose response could be

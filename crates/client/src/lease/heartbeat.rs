@@ -219,18 +219,24 @@ impl LeaseManager {
             connect = connect.min(held.left(now) / 2);
             bytes += held.extend().size();
         }
-        let mut beat = Beat { manager: &self, ids, sent: Vec::new(), sent_at: Duration::ZERO };
-        let make = || beat.make();
         let (connect, until) = (connect.max(timeout), Instant::now() + timeout);
-        let (home, places) = (self.home(until).await, places_for(bytes));
-        if home.is_some() {
-            // The search for the node counts, so that the leader has the rest of the lease.
-            timeout = until.saturating_duration_since(Instant::now());
+        let (mut home, places) = (self.home(until).await, places_for(bytes));
+        loop {
+            let mut beat = Beat { manager: &self, ids: &ids, sent: Vec::new(), sent_at: now };
+            let first = home.as_ref().map(|it| Arc::clone(&it.connection));
+            let sent_at = Instant::now();
+            // Home's search and retry count, so that the leader has the rest of the lease.
+            let limit =
+                first.as_ref().map_or(timeout, |_| until.saturating_duration_since(sent_at));
+            let reply = send_late(&self.route, first, places, || beat.make(), connect, limit).await;
+            if let (Some(region), Some(visit), Err(failure)) = (&self.home, &mut home, &reply)
+                && region.takes_retry(visit, failure)
+            {
+                continue;
+            }
+            self.judge_home(home, sent_at, &reply, timeout).await;
+            return beat.settle(reply);
         }
-        let (first, sent_at) = (home.as_ref().map(|it| Arc::clone(&it.connection)), Instant::now());
-        let reply = send_late(&self.route, first, places, make, connect, timeout).await;
-        self.judge_home(home, sent_at, &reply);
-        beat.settle(reply);
     }
 
     /// The region's node, unless it has just failed.
@@ -241,11 +247,13 @@ impl LeaseManager {
 
     /// After a failure of the region's node, heartbeats go to the leader. Calls follow once it has
     /// answered: until then the whole region may be cut off, whose node still answers duplicates.
-    fn judge_home(
+    /// If the leader fails too, heartbeats return once the node follows another one.
+    async fn judge_home(
         &self,
         used: Option<Visit>,
         sent_at: Instant,
         reply: &Result<Option<Reply>, Failure>,
+        timeout: Duration,
     ) {
         let Some(home) = &self.home else { return };
         let is_answered = match reply {
@@ -263,7 +271,13 @@ impl LeaseManager {
                 let failed = self.lock().failed_home.take();
                 failed.iter().for_each(|failed| home.leave(failed));
             }
-            Some(_) | None => {}
+            None => {
+                let Some(failed) = self.lock().failed_home.clone() else { return };
+                if home.has_recovered(&failed, timeout / 10).await {
+                    self.lock().failed_home = None;
+                }
+            }
+            Some(_) => {}
         }
     }
 
@@ -332,7 +346,7 @@ impl Drop for Running {
 /// One frame of heartbeats.
 struct Beat<'a> {
     manager: &'a Arc<LeaseManager>,
-    ids: Vec<u64>,
+    ids: &'a [u64],
     /// The leases in the frame. Empty until the frame is built.
     sent: Vec<(u64, Arc<Held>)>,
     /// When the frame was built, just before it was sent.
@@ -345,7 +359,7 @@ impl Beat<'_> {
     fn make(&mut self) -> Option<Ask> {
         let state = self.manager.lock();
         self.sent_at = self.manager.clock.now();
-        for id in &self.ids {
+        for id in self.ids {
             let Some(kept) = state.leases.get(id) else { continue };
             kept.held.look(self.sent_at);
             if kept.held.lost().is_none() {
@@ -450,7 +464,7 @@ impl Beat<'_> {
 }
 
 impl Drop for Beat<'_> {
-    /// This has an effect only if the task was aborted. Otherwise `sent` is empty.
+    /// For a frame that was handed back, or whose task was aborted. Otherwise `sent` is empty.
     fn drop(&mut self) {
         self.sent.iter().for_each(|(_, held)| held.set_beating(false));
     }

@@ -62,10 +62,11 @@ impl Terms {
         self.lease.saturating_sub(self.margin)
     }
 
-    /// The time between two heartbeats: a third of the lease, or less if the margin is large, so
-    /// that two always fit.
+    /// The time between two heartbeats: a third of the lease. With a large margin it is shorter, so
+    /// that the holder still outlasts an outage of half the lease, or of most of its usable time.
     pub(crate) fn interval(self) -> Duration {
-        (self.lease / HEARTBEATS).min(self.usable() / 2)
+        let spare = self.usable().saturating_sub(self.lease / 2);
+        spare.max(self.usable() / 4).min(self.lease / HEARTBEATS)
     }
 
     /// The timeout of one heartbeat. It is short, so that there is time for several tries before
@@ -111,6 +112,10 @@ pub(crate) struct Held {
     condition: watch::Sender<Condition>,
     /// Whether the action has said that it may have had its effect.
     is_kept: AtomicBool,
+    /// Whether the action has read `may_have_run` or `took_over`.
+    pub(crate) has_asked: AtomicBool,
+    /// Whether the last acquire inside the action has failed with an error that invites a retry.
+    pub(crate) met_obstacle: AtomicBool,
     /// Whether this lease was counted as run or lost.
     is_counted: AtomicBool,
 }
@@ -176,6 +181,8 @@ impl Held {
             enclosing: OnceLock::new(),
             condition,
             is_kept,
+            has_asked: AtomicBool::new(false),
+            met_obstacle: AtomicBool::new(false),
             is_counted: AtomicBool::new(false),
         }
     }
@@ -385,6 +392,8 @@ mod tests {
             let terms = Terms { lease, margin, ..Terms::default() };
             assert!(terms.interval() * 2 <= terms.usable(), "{terms:?}");
             assert!(terms.interval() <= lease / 3, "{terms:?}");
+            let outlasts = terms.usable() - terms.interval();
+            assert!(outlasts >= (lease / 2).min(terms.usable() * 3 / 4), "{terms:?}");
             assert!(terms.heartbeat_timeout() <= terms.usable(), "{terms:?}");
         }
     }

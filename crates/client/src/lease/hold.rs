@@ -1,6 +1,7 @@
 //! What a holder sends to end its lease: its result, a release or an abandon. All of it goes on in
 //! the background if its caller leaves.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -141,6 +142,7 @@ impl Hold {
             is_kept: is_recording || self.held.is_kept(),
             is_lock: self.held.terms.is_lock,
             has_receipt: steps.any(),
+            has_asked: self.held.has_asked.load(Ordering::SeqCst),
         };
         Ending::choose(cause, &facts)
     }
@@ -340,7 +342,7 @@ impl Hold {
     fn finish_pending(&self) {
         let permit = self.state.lock().pending.take();
         if permit.is_some() && !self.is_recorded() {
-            self.client.shared.events.emit(&self.held.name, Event::NotRecorded);
+            self.client.events.emit(&self.held.name, Event::NotRecorded);
         }
     }
 
@@ -397,7 +399,7 @@ impl Hold {
     }
 
     fn count(&self, event: Event) {
-        self.held.count(&self.client.shared.events, event);
+        self.held.count(&self.client.events, event);
     }
 }
 
@@ -461,7 +463,7 @@ impl EndingSender {
     fn refused(&self, lost: &LeaseLost) {
         if !matches!(lost, LeaseLost::Completed { current_token } if *current_token == self.held.token)
         {
-            self.held.count(&self.client.shared.events, Event::Lost);
+            self.held.count(&self.client.events, Event::Lost);
         }
     }
 

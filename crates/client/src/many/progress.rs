@@ -20,7 +20,7 @@ use crate::lease::handle::Ended;
 use crate::lease::held::Terms;
 use crate::lease::hold::CompleteError;
 use crate::many::batch::acquire_batch;
-use crate::many::outcomes::{Outcome, Outcomes, echo, unrecorded};
+use crate::many::outcomes::{Outcome, Outcomes, echo, held_back, may_run_later, unrecorded};
 use crate::many::request::{Item, OnceMany};
 use crate::once::error::OnceError;
 use crate::once::form::Unwritten;
@@ -58,6 +58,10 @@ pub(crate) struct Progress<I, T, E, P> {
     sent: Vec<Sent<T>>,
     /// Why no node answers. Later items then fail at once, and do not each wait for a deadline.
     outage: Option<Obstacle>,
+    /// Whether the actions must take effect in the order of the items.
+    is_ordered: bool,
+    /// The first item that is not done, if the order matters. No later item starts.
+    stop: Option<usize>,
     window: Arc<Semaphore>,
     runtime: Handle,
 }
@@ -91,7 +95,8 @@ where
     /// Endings run in `runtime`. Completes run beside the heartbeats, because the next actions may
     /// never yield to it, and a crash would then lose the results of those that have finished.
     pub(crate) fn new(many: OnceMany<I, P>, runtime: Handle) -> Self {
-        let OnceMany { request, codec, is_strict, policy, items, .. } = many;
+        let OnceMany { request, codec, is_strict, policy, items, concurrency, is_independent } =
+            many;
         let (slots, firsts) = (Vec::with_capacity(items.len()), HashMap::new());
         let items = items.into_iter();
         Self {
@@ -104,6 +109,8 @@ where
             slots,
             sent: Vec::new(),
             outage: None,
+            is_ordered: concurrency == 1 && !is_independent,
+            stop: None,
             window: Arc::new(Semaphore::new(COMPLETES)),
             runtime,
         }
@@ -144,6 +151,7 @@ where
 
     /// Acquires all items, and begins those that are new. Their leases are kept meanwhile.
     pub(crate) async fn begin_all(&mut self) -> (Vec<I>, Vec<Claim>) {
+        self.is_ordered = false;
         let mut all = Vec::new();
         while let Some(claims) = self.acquire().await {
             all.extend(claims);
@@ -171,12 +179,19 @@ where
         };
         match self.outage.clone() {
             Some(last) => Err(failed(CallError::Unavailable { last }.into())),
+            None if self.stop.is_some() => Err(failed(held_back())),
             None => Ok((acquire, terms)),
         }
     }
 
-    /// Call this right before the action starts. `None` if it must not, because the lease is lost.
+    /// Call this right before the action starts. `None` if it must not, because the lease is lost or
+    /// an earlier item is not done.
     pub(crate) fn begin(&mut self, mut claim: Claim) -> Option<Claim> {
+        if self.stop.is_some_and(|stop| stop < claim.place) {
+            self.set(claim.place, Slot::Failed(held_back().into()));
+            self.end(claim.lease, Cause::NotBegun);
+            return None;
+        }
         if let Some(lost) = claim.lease.why_lost() {
             self.set(claim.place, Slot::Failed(OnceError::LeaseLost(lost)));
             return None;
@@ -212,8 +227,7 @@ where
                 for Claim { place, lease } in claims {
                     let cause = cause(&self.policy, &lease, Some(&error));
                     self.set(place, Slot::Failed(OnceError::failed(&lease, Arc::clone(&error))));
-                    let ended = self.spawn(&self.runtime, lease.end_or_expire(cause));
-                    self.sent.push(Sent::Ending(ended));
+                    self.end(lease, cause);
                 }
             }
             Ended::Panicked(panic) => {
@@ -230,6 +244,11 @@ where
         }
     }
 
+    fn end(&mut self, lease: Lease, cause: Cause) {
+        let ended = self.spawn(&self.runtime, lease.end_or_expire(cause));
+        self.sent.push(Sent::Ending(ended));
+    }
+
     fn record(&mut self, claims: Vec<Claim>, values: Vec<T>) {
         // The action has run, so every record is completed, also if a value is missing or its
         // serializer panics.
@@ -237,6 +256,10 @@ where
         let (wanted, given) = (left.0.len(), values.len());
         let mut values = values.into_iter().filter(|_| given == wanted);
         for claim in &mut left.0 {
+            // The complete will report this, but only after the next action has started.
+            if let Some(blocked) = claim.lease.blocked() {
+                self.note_failure(claim.place, &OnceError::blocked(&claim.lease, blocked));
+            }
             let (payload, value) = if let Some(value) = values.next() {
                 let (payload, unwritten) = write(&self.codec, &value, self.is_strict, &claim.lease);
                 (payload, Some((value, unwritten)))
@@ -313,7 +336,16 @@ where
         self.set(place, Slot::Complete(replayed(&self.codec, payload.clone()), payload));
     }
 
+    fn note_failure(&mut self, place: usize, error: &OnceError<T, Arc<E>>) {
+        if self.is_ordered && may_run_later(error) {
+            self.stop = Some(self.stop.map_or(place, |stop| stop.min(place)));
+        }
+    }
+
     fn set(&mut self, place: usize, slot: Slot<T, E>) {
+        if let Slot::Failed(error) = &slot {
+            self.note_failure(place, error);
+        }
         if let Some(open) = self.slots.get_mut(place) {
             *open = slot;
         }

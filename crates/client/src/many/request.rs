@@ -24,6 +24,7 @@ pub struct OnceMany<I, P = OnError> {
     pub(super) is_strict: bool,
     pub(super) policy: Choice<P>,
     pub(super) concurrency: usize,
+    pub(super) is_independent: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -80,6 +81,7 @@ impl Client {
             is_strict: false,
             policy: Choice(None),
             concurrency: 1,
+            is_independent: false,
         }
     }
 }
@@ -121,17 +123,25 @@ impl<I, P> OnceMany<I, P> {
     }
 
     /// The maximum number of actions that [`OnceMany::run`] runs concurrently, up to 128. By
-    /// default they run sequentially, in the order of the items. The blocking client always runs
-    /// them sequentially.
+    /// default they run sequentially, in the order of the items. More than one implies
+    /// [`OnceMany::independent`]. The blocking client always runs them sequentially.
     pub fn concurrency(mut self, actions: usize) -> Self {
         self.concurrency = actions.max(1);
+        self
+    }
+
+    /// Declares that the order of the items does not matter, so that [`OnceMany::run`] continues
+    /// after an item that is not done.
+    pub fn independent(mut self) -> Self {
+        self.is_independent = true;
         self
     }
 
     /// Chooses how an item's lease ends when its action returns an error. See
     /// [`Once::on_error`](crate::Once::on_error).
     pub fn on_error<Q>(self, policy: Q) -> OnceMany<I, Q> {
-        let Self { items, request, codec, is_strict, concurrency, .. } = self;
-        OnceMany { items, request, codec, is_strict, policy: Choice(Some(policy)), concurrency }
+        let Self { items, request, codec, is_strict, concurrency, is_independent, .. } = self;
+        let policy = Choice(Some(policy));
+        OnceMany { items, request, codec, is_strict, policy, concurrency, is_independent }
     }
 }

@@ -15,8 +15,14 @@ use crate::once::policy::ErrorPolicy;
 
 impl<I, P> OnceMany<I, P> {
     /// Runs the action for each item whose lease this call acquires, and returns one outcome per
-    /// item. Completed items get their stored result, and items that another caller holds fail. An
-    /// error in one item does not stop the others. A panic stops the batch, and is propagated.
+    /// item. Completed items get their stored result, and items that another caller holds fail. A
+    /// panic stops the batch, and is propagated.
+    ///
+    /// No action starts after the first item that is not done, because that item would later be
+    /// applied out of order. The remaining items fail with
+    /// [`LeaseError::InProgress`](crate::LeaseError::InProgress). A fingerprint mismatch, an invalid
+    /// key or an unrecorded result does not stop the batch. To continue after any error, set
+    /// [`OnceMany::independent`].
     ///
     /// # Dropping the future
     /// Running actions are dropped. Values that they have returned are still stored.

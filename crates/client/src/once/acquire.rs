@@ -139,7 +139,7 @@ impl Client {
                 let resumed = resumed || terms.is_rerun;
                 let grant = Grant { took_over, resumed, is_manual, fingerprint, slot };
                 if grant.took_over.is_some() {
-                    self.shared.events.emit(&name, Event::TookOver);
+                    self.events.emit(&name, Event::TookOver);
                 }
                 let took = self.shared.clock.now().saturating_sub(sent_at);
                 let mut lease = if took > terms.lease / FRESH_PART {
@@ -152,7 +152,7 @@ impl Client {
                 Ok(Leased::Held(lease))
             }
             AcquireOutcome::Replay(replay) => {
-                self.shared.events.emit(&name, Event::Replayed);
+                self.events.emit(&name, Event::Replayed);
                 Ok(Leased::Replay(replay))
             }
             AcquireOutcome::InProgress { retry_after_ms, holder, token, fingerprint_differs } => {

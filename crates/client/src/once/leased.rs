@@ -39,7 +39,8 @@ pub enum LeaseError {
     Invalid(#[from] Invalid),
     /// Another attempt still holds the record after the wait. See also [`LeaseError::is_expired`].
     /// A SQL receipt that finds another holder's transaction still open also causes this error.
-    /// Then the action has already started.
+    /// Then the action has already started. An item that [`OnceMany::run`](crate::OnceMany::run)
+    /// holds back behind an earlier item has this error too, and its fields describe no holder.
     #[error("{}", in_progress(*.retry_after_ms, *.token))]
     InProgress {
         /// What is left of the holder's lease, in milliseconds, or 1000 if a SQL receipt caused the
@@ -105,6 +106,11 @@ impl LeaseError {
     #[must_use]
     pub fn is_expired(&self) -> bool {
         matches!(self, Self::InProgress { retry_after_ms: 0, .. })
+    }
+
+    /// Whether the request itself is wrong, so that every retry fails.
+    pub(crate) fn is_permanent(&self) -> bool {
+        matches!(self, Self::Invalid(_) | Self::FingerprintMismatch { .. })
     }
 }
 

@@ -72,7 +72,8 @@ impl<P> Choice<P> {
         let Some(policy) = &self.0 else { return Cause::Failed };
         // An error says nothing of an earlier run, which may have had its effect.
         let own = error.map(|error| policy.after(error));
-        let own = own.filter(|own| *own != OnError::Release || !lease.may_have_run());
+        let own =
+            own.filter(|own| *own != OnError::Release || !lease.hold.held.grant.may_have_run());
         Cause::Chosen(own.unwrap_or_else(|| policy.after_break()))
     }
 }

@@ -13,13 +13,14 @@ use crate::call::client::{CALL_MAX, Client};
 use crate::call::operations::new_attempt;
 use crate::call::outage::Warn;
 use crate::events::{Event, Events};
+use crate::lease::background::note_acquire;
 use crate::lease::ending::Cause;
 use crate::lease::held::Terms;
 use crate::lock::waiter::Waiter;
 use crate::once::acquire::{Answered, Unclaimed, Work, ask};
 use crate::once::leased::{LeaseError, Leased};
 use crate::once::withdrawal::OwnAttempt;
-use crate::value::key::Key;
+use crate::value::key::{Key, refuse_placeholder};
 
 /// A builder for a lease that you complete or release yourself. Create it with [`Client::lease`],
 /// and call `acquire`.
@@ -179,8 +180,13 @@ impl LeaseRequest {
     }
 
     pub(crate) fn acquire_command(&self, terms: Terms) -> Result<Acquire, Invalid> {
+        let name = self.name.clone()?;
+        // A lock stores no result, so callers that share it by mistake only wait for each other.
+        if !terms.is_lock {
+            refuse_placeholder(name.key())?;
+        }
         Ok(Acquire {
-            name: self.name.clone()?,
+            name,
             attempt: self.attempt.clone().unwrap_or_else(|| Ok(new_attempt()))?,
             holder: self.holder.clone()?,
             lease_ms: whole_millis("lease", terms.lease)?,
@@ -205,6 +211,7 @@ impl LeaseRequest {
         let waiting = self.waiting();
         let mut leased = self.acquire_unmeasured().await;
         waiting.end();
+        note_acquire(leased.as_ref().is_err_and(|error| !error.is_permanent()));
         if let Ok(Leased::Held(lease)) = &mut leased {
             lease.end_on_drop(Cause::Failed);
         }
@@ -214,7 +221,7 @@ impl LeaseRequest {
     /// Starts to measure how long this request waits.
     pub(crate) fn waiting(&self) -> Waiting {
         let name = self.name.clone().ok().filter(|_| !self.wait.is_zero());
-        Waiting { events: self.client.shared.events.clone(), name, began: Instant::now() }
+        Waiting { events: self.client.events.clone(), name, began: Instant::now() }
     }
 
     /// As [`LeaseRequest::acquire`], without [`Event::Waited`]. A drop ends the guard as one whose

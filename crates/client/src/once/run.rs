@@ -13,6 +13,7 @@ use tracing::Instrument as _;
 
 use crate::call::client::Client;
 use crate::events::Event;
+use crate::lease::background::note_acquire;
 use crate::lease::ending::{Cause, OnError};
 use crate::lease::guard::Lease;
 use crate::lease::handle::{Ended, LeaseHandle};
@@ -229,7 +230,8 @@ impl<P> Once<P> {
 
     /// Decides how the lease ends if the action fails: pass an [`OnError`], or a closure that
     /// decides per error. By default the lease is released and the next caller runs the action
-    /// immediately. [`Cause`] lists the exceptions, such as a takeover, `keep` or a manual scope.
+    /// immediately. [`Cause`] lists the exceptions, such as an action that has read
+    /// [`LeaseHandle::may_have_run`], a takeover, `keep` or a manual scope.
     /// Change the default if an error can leave the outcome unknown, such as a payment timeout.
     ///
     /// With a closure, the lease is left to expire if the action panics or is dropped, or if the
@@ -339,6 +341,7 @@ impl<P> Once<P> {
         let waiting = self.request.waiting();
         let begun = self.begin_unmeasured::<E>().await;
         waiting.end();
+        note_acquire(begun.as_ref().is_err_and(|error| !error.is_permanent()));
         begun
     }
 
@@ -349,7 +352,7 @@ impl<P> Once<P> {
         let turn = self.turn().await?;
         if let Some(result) = turn.as_ref().and_then(Turn::result) {
             let name = self.request.name.clone()?;
-            self.request.client.shared.events.emit(&name, Event::Replayed);
+            self.request.client.events.emit(&name, Event::Replayed);
             return Ok(Begun::Replayed(result));
         }
         let Self { request, is_strict, returns_early, record_within, policy, .. } = self;
@@ -484,7 +487,7 @@ pub(crate) fn write<T>(
     is_strict: bool,
     lease: &Lease,
 ) -> (SharedResult, Option<Unwritten>) {
-    let report = |event| lease.hold.client.shared.events.emit(lease.name(), event);
+    let report = |event| lease.hold.client.events.emit(lease.name(), event);
     let unwritten = match catch_unwind(AssertUnwindSafe(|| encode(form, value, is_strict, report)))
     {
         Ok(Ok(payload)) => return (payload, None),

@@ -95,6 +95,7 @@ impl Withdrawal {
                 let repeat = Self { client: self.client.dormant(), ..self };
                 sleep_until(expired_at).await;
                 repeat.send(None).await;
+                repeat.client.disconnect_if_dropped();
             }
         });
     }

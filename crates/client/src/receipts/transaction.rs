@@ -17,7 +17,7 @@ use crate::receipts::error::ReceiptError;
 use crate::receipts::protocol::{Attempt, Claim, Stored};
 use crate::receipts::table::Table;
 use crate::value::codec::Codec;
-use crate::value::key::Key;
+use crate::value::key::{Key, refuse_placeholder};
 
 pub(super) const DEFAULT_WAIT: Duration = Duration::from_secs(5);
 const STEP_CHARS: usize = 64;
@@ -103,7 +103,9 @@ impl Receipt {
     /// fingerprint (request hash), and the two differ. Set its options, and then run it with
     /// [`Receipt::transaction_with`].
     pub fn without_lease(scope: &str, key: impl Key, fingerprint: Option<Fingerprint>) -> Self {
-        Self::new(Name::new(scope, &key.text()), fingerprint, None)
+        let key = key.text();
+        let name = refuse_placeholder(&key).and_then(|()| Name::new(scope, &key));
+        Self::new(name, fingerprint, None)
     }
 
     fn new(

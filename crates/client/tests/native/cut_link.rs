@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_api::extension::Detail;
 use tenure_api::frame::{Ask, Decided, Reply, ServerFrame};
 use tenure_api::handshake::Welcome;
-use tenure_api::{NodeAddress, Refusal};
+use tenure_api::{Cause, NodeAddress, Refusal};
 use tenure_client::{Client, Dialler, ManualBootTime, new_acquire};
 use tenure_state_machine::{Answer, Command, Complete, Completion, Name, Release, Token};
 use tenure_transport::{Dialling, Memory};
@@ -98,7 +99,9 @@ impl World {
             let leader = (region != "us" && !is_cut_off).then_some(leader);
             tokio::spawn(async move {
                 sleep(delay).await;
-                line.send(&ServerFrame { id: request.id, leader, reply });
+                let is_timeout = reply == Err(Refusal::OutcomeUnknown);
+                let details = is_timeout.then(|| vec![Detail::Cause(Cause::Unreachable)]);
+                line.send_detailed(&ServerFrame { id: request.id, leader, reply }, details);
             });
         }
     }

@@ -186,3 +186,25 @@ async fn an_ending_is_retried_after_the_time_limit_of_its_call() {
     assert!(ended.is_err());
     abandoned(&mut node).await;
 }
+
+#[tokio::test]
+async fn an_error_abandons_only_an_action_that_has_asked_for_an_earlier_run() {
+    let (mut node, clock) = (PlayedNode::start().await, ManualBootTime::default());
+    let client = client(&node, &clock);
+    for read in ["may_have_run", "took_over", "debug"] {
+        let run = client.once("mail", read).run(async |lease| match read {
+            "may_have_run" => Err::<(), _>(lease.may_have_run()),
+            "took_over" => Err(lease.took_over().is_some()),
+            _ => Err(format!("{lease:?}").is_empty()),
+        });
+        let play = async {
+            grant(&mut node, 5).await;
+            if read == "debug" {
+                drop(released(&mut node).await)
+            } else {
+                abandoned(&mut node).await
+            }
+        };
+        assert!(matches!(tokio::join!(run, play).0, Err(OnceError::Action(false))));
+    }
+}

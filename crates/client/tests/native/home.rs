@@ -2,31 +2,46 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde_json::Value;
+use tenure_api::extension::Detail;
 use tenure_api::frame::{Ask, Decided, Reply, ServerFrame};
 use tenure_api::handshake::Welcome;
-use tenure_api::{NodeAddress, Refusal};
-use tenure_client::{Client, ManualBootTime};
-use tenure_state_machine::{Answer, Name, Release, Token};
+use tenure_api::{Cause, NodeAddress, Refusal};
+use tenure_client::{Client, Leased, ManualBootTime};
+use tenure_state_machine::{Answer, Command, Name, Release};
 use tenure_transport::Memory;
 use tokio::time::{Instant, sleep};
 
-use crate::lease::SECOND;
-use crate::node::{AT, CLUSTER, Line, PlayedNode, Seen, welcome};
+use crate::lease::{SECOND, soon, token};
+use crate::node::{AT, CLUSTER, Line, PlayedNode, Seen, acquired, welcome};
 
 const ABROAD: u64 = 1;
 const HOME: u64 = 2;
 const OLD: Option<u64> = Some(8);
 const NEW: Option<u64> = Some(9);
+const TABLE: &str = include_str!("../../../api/tests/home.json");
+
+/// What a command at home gets.
+#[derive(Debug, Default)]
+struct Failure {
+    /// Without a refusal, the command hangs, and both nodes name `leader`.
+    refusal: Option<Refusal>,
+    /// The leader that home names from then on.
+    leader: Option<u64>,
+    is_timeout: bool,
+    takes: Duration,
+}
 
 #[derive(Debug)]
 struct State {
     /// The leader that each node names, by its ID.
     leaders: [Option<u64>; 3],
-    /// What the next commands at home get, and the leader that home names from then on. Without a
-    /// refusal, the command hangs, and both nodes name that leader.
-    failures: VecDeque<(Option<Refusal>, Option<u64>)>,
+    failures: VecDeque<Failure>,
+    /// Whether commands hang abroad. Home names a new leader from the first of them on.
+    is_abroad_lost: bool,
     /// The node of each command that has arrived.
     commands: Vec<u64>,
     /// The connection of the last command.
@@ -36,6 +51,7 @@ struct State {
 struct World {
     state: Arc<Mutex<State>>,
     client: Client,
+    clock: ManualBootTime,
 }
 
 impl World {
@@ -49,6 +65,7 @@ impl World {
         let state = State {
             leaders: [OLD; 3],
             failures: VecDeque::new(),
+            is_abroad_lost: false,
             commands: Vec::new(),
             line: None,
         };
@@ -61,18 +78,37 @@ impl World {
             tokio::spawn(serve(Arc::clone(&state), id, node));
         }
         let builder = Client::builder().endpoints(["us", "eu"]).dialler(Arc::new(net)).region("eu");
-        let client = builder.clock(Arc::new(ManualBootTime::default())).build().unwrap();
-        Self { state, client }
+        let clock = ManualBootTime::default();
+        Self { state, client: builder.clock(Arc::new(clock.clone())).build().unwrap(), clock }
     }
 
     fn fail(&self, refusal: Option<Refusal>, leader: Option<u64>) {
-        self.state.lock().failures.push_back((refusal, leader));
+        self.state.lock().failures.push_back(Failure { refusal, leader, ..Failure::default() });
     }
 
     /// Where the sends of a release went.
     async fn release(&self) -> Vec<u64> {
-        let (name, token) = (Name::new("s", "k").unwrap(), Token::new(1).unwrap());
+        let (name, token) = (Name::new("s", "k").unwrap(), token(1));
         self.client.release(Release { name, token, not_after_ms: None }).await.unwrap();
+        std::mem::take(&mut self.state.lock().commands)
+    }
+
+    /// Where the sends of a heartbeat went, which gets these failures.
+    async fn heartbeat(&self, failures: VecDeque<Failure>) -> Vec<u64> {
+        let leased = self.client.lease("s", "k").acquire().await.unwrap();
+        let Leased::Held(lease) = leased else { panic!("it is held") };
+        self.state.lock().commands.clear();
+        self.state.lock().failures = failures;
+        self.clock.advance(SECOND * 10);
+        let is_extended = async {
+            while lease.left() < SECOND * 20 {
+                self.clock.advance(SECOND / 100);
+                sleep(SECOND / 100).await;
+            }
+        };
+        soon(is_extended).await;
+        // The lease would otherwise be released.
+        std::mem::forget(lease);
         std::mem::take(&mut self.state.lock().commands)
     }
 
@@ -94,43 +130,100 @@ async fn serve(state: Arc<Mutex<State>>, id: u64, mut node: PlayedNode) {
             continue;
         };
         let mut state = state.lock();
-        let mut reply = Ok(Reply::Answer(Decided { answer: Answer::Released, at: AT }));
-        if request.ask == Ask::Batch(Vec::new()) {
-            reply = Err(Refusal::InvalidArgument { field: None, reason: "empty".to_owned() });
-        } else {
+        let decided = |answer| Decided { answer, at: AT };
+        let mut reply = match &request.ask {
+            Ask::Batch(none) if none.is_empty() => {
+                Err(Refusal::InvalidArgument { field: None, reason: "empty".to_owned() })
+            }
+            Ask::Batch(_) => {
+                let extended = Answer::Extended { token: token(1), lease_until_ms: u64::MAX / 2 };
+                Ok(Reply::Batch(vec![Ok(decided(extended))]))
+            }
+            Ask::Command { command: Command::Acquire(_), .. } => {
+                Ok(Reply::Answer(decided(acquired(1))))
+            }
+            _ => Ok(Reply::Answer(decided(Answer::Released))),
+        };
+        let (mut details, mut takes) = (None, Duration::ZERO);
+        if reply.is_ok() {
             state.commands.push(id);
             state.line = Some(line.clone());
-            match (id == HOME).then(|| state.failures.pop_front()).flatten() {
-                Some((Some(refusal), leader)) => {
-                    (reply, state.leaders[place]) = (Err(refusal), leader)
-                }
-                Some((None, leader)) => {
-                    state.leaders = [leader; 3];
+            if id == ABROAD && state.is_abroad_lost {
+                state.leaders[2] = NEW;
+                continue;
+            }
+            if let Some(failure) = state.failures.pop_front_if(|_| id == HOME) {
+                let Some(refusal) = failure.refusal else {
+                    state.leaders = [failure.leader; 3];
                     continue;
-                }
-                None => {}
+                };
+                (reply, state.leaders[place], takes) =
+                    (Err(refusal), failure.leader, failure.takes);
+                details = failure.is_timeout.then(|| vec![Detail::Cause(Cause::Unreachable)]);
             }
         }
         let named = |id| NodeAddress { id, http: String::new(), rpc: String::new() };
-        line.send(&ServerFrame { id: request.id, leader: state.leaders[place].map(named), reply });
+        let frame = ServerFrame { id: request.id, leader: state.leaders[place].map(named), reply };
+        tokio::spawn(async move {
+            sleep(takes).await;
+            line.send_detailed(&frame, details);
+        });
     }
 }
 
+fn cases(name: &str) -> Vec<Value> {
+    let table: Value = serde_json::from_str(TABLE).unwrap();
+    table[name].as_array().unwrap().clone()
+}
+
+fn failure(fields: &Value) -> Failure {
+    let refusal = match fields["code"].as_str().unwrap() {
+        "outcome_unknown" => Refusal::OutcomeUnknown,
+        "no_leader" => Refusal::NoLeader,
+        code => panic!("{code}"),
+    };
+    let leaders = [("old", OLD), ("new", NEW), ("newer", Some(10))];
+    let leader = leaders.into_iter().find_map(|(name, id)| id.filter(|_| fields["leader"] == name));
+    let is_timeout = fields["timed_out"] == true;
+    Failure { refusal: Some(refusal), leader, is_timeout, takes: Duration::ZERO }
+}
+
 #[tokio::test(start_paused = true)]
-async fn an_unknown_outcome_after_a_leader_change_is_retried_at_home_once() {
-    for leader in [NEW, None] {
+async fn commands_and_heartbeats_are_retried_as_in_the_shared_table() {
+    let node = |name: &Value| if name == "home" { HOME } else { ABROAD };
+    for (case, is_heartbeat) in cases("calls").iter().flat_map(|it| [(it, false), (it, true)]) {
         let world = World::at_home().await;
-        world.fail(Some(Refusal::OutcomeUnknown), leader);
-        assert_eq!(world.release().await, [HOME, HOME]);
-        assert_eq!(world.release().await, [HOME]);
+        let failures = case["failures"].as_array().unwrap().iter().map(failure).collect();
+        let sends = if is_heartbeat {
+            world.heartbeat(failures).await
+        } else {
+            world.state.lock().failures = failures;
+            world.release().await
+        };
+        let expected = Vec::from_iter(case["sends"].as_array().unwrap().iter().map(node));
+        assert_eq!(sends, expected, "{case}, heartbeat: {is_heartbeat}");
+        assert_eq!(world.release().await, [node(&case["next"])], "{case}, {is_heartbeat}");
     }
-    let world = World::at_home().await;
-    [NEW, Some(10)].into_iter().for_each(|it| world.fail(Some(Refusal::OutcomeUnknown), it));
-    assert_eq!(world.release().await, [HOME, HOME, ABROAD]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_client_retries_at_home_and_leaves_it_like_any_other() {
+async fn home_is_avoided_as_in_the_shared_table() {
+    let time = |ms: &Value| Duration::from_millis(ms.as_u64().unwrap());
+    for case in cases("avoidances") {
+        let world = World::at_home().await;
+        for rest in case["rests_ms"].as_array().unwrap() {
+            sleep(time(&case["works_ms"])).await;
+            let (refusal, takes) = (Some(Refusal::NoLeader), time(&case["cost_ms"]));
+            let failure = Failure { refusal, leader: OLD, is_timeout: false, takes };
+            world.state.lock().failures.push_back(failure);
+            assert_eq!(world.release().await, [HOME, ABROAD]);
+            assert_eq!(world.seconds_abroad().await, time(rest).as_secs(), "{case}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_call_is_retried_and_avoids_home_like_a_later_call() {
     let world = World::with_new_client();
     world.fail(Some(Refusal::OutcomeUnknown), None);
     assert_eq!(world.release().await, [HOME, HOME]);
@@ -160,6 +253,14 @@ async fn a_request_that_hangs_after_a_leader_change_is_resent_but_home_stays_hom
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_heartbeat_that_also_fails_abroad_returns_once_home_has_a_new_leader() {
+    let world = World::at_home().await;
+    world.state.lock().is_abroad_lost = true;
+    let hangs = Failure { leader: OLD, ..Failure::default() };
+    assert_eq!(world.heartbeat([hangs].into()).await, [HOME, ABROAD, HOME]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_cut_off_is_used_again_once_it_names_a_leader() {
     let world = World::at_home().await;
     world.fail(Some(Refusal::NoLeader), None);
@@ -178,15 +279,4 @@ async fn a_connection_that_ends_soon_after_the_search_costs_a_second_abroad() {
     world.state.lock().line.take().unwrap().hang_up();
     sleep(SECOND / 10).await;
     assert_eq!(world.seconds_abroad().await, 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_avoidance_begins_short_and_doubles_while_the_node_keeps_failing() {
-    let world = World::at_home().await;
-    for (works, expected) in [(0, 1), (0, 2), (0, 4), (0, 8), (0, 16), (0, 30), (0, 30), (11, 1)] {
-        sleep(SECOND * works).await;
-        world.fail(Some(Refusal::NoLeader), OLD);
-        assert_eq!(world.release().await, [HOME, ABROAD]);
-        assert_eq!(world.seconds_abroad().await, expected);
-    }
 }

@@ -69,6 +69,23 @@ async fn a_withdrawal_that_will_be_repeated_keeps_only_a_living_client_connected
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dropped_client_keeps_no_connection_between_two_repeated_withdrawals() {
+    let (mut node, client) = start();
+    for _ in 0..2 {
+        tokio::select! {
+            locked = client.lock("s", "k").run(async |_| Ok::<_, ()>(())) => panic!("{locked:?}"),
+            _ = node.request() => {}
+        }
+        assert!(withdrawal(&mut node).await.is_some());
+        sleep(20 * SECOND).await;
+    }
+    drop(client);
+    assert!(withdrawal(&mut node).await.is_some());
+    assert!(timeout(10 * SECOND, node.hangup()).await.is_ok());
+    assert!(withdrawal(&mut node).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_waiter_that_was_refused_is_not_withdrawn() {
     let (mut node, client) = start();
     let refuse = async {

@@ -44,6 +44,9 @@ pub(crate) struct Rivals {
     latest: Option<Turn>,
     /// The term for which this node has last decided to stand, and when. Raft knows that a moment later.
     standing: Option<(u64, Instant)>,
+    /// When this node first asked, while it repeats its rounds against a suspected leader. Each later
+    /// round follows a rival's request, so all nodes would otherwise make way for each other.
+    pub(crate) first_round: Option<Instant>,
 }
 
 /// A period in which this node makes way.
@@ -59,7 +62,7 @@ struct Turn {
 
 impl Rivals {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { timeout, latest: None, standing: None }
+        Self { timeout, latest: None, standing: None, first_round: None }
     }
 
     /// Notes a pre-vote that this node grants, unless it stands itself.
@@ -90,10 +93,10 @@ impl Rivals {
         Ok(())
     }
 
-    /// Fails if a rival got this node's pre-vote before its `own` round `began`, or a better one since.
+    /// Fails if a rival got this node's pre-vote before its `own` first round `began`, or a better one since.
     pub(crate) fn check(&self, own: &VoteRequest<TypeConfig>, began: Instant) -> Result<(), Rival> {
         match self.latest.filter(|turn| self.is_running(turn, own.vote.leader_id.term)) {
-            Some(turn) if turn.began < began => Err(Rival::Earlier),
+            Some(turn) if turn.began < self.first_round.unwrap_or(began) => Err(Rival::Earlier),
             Some(turn) if turn.best > rank(own) => Err(Rival::Better),
             Some(_) | None => Ok(()),
         }
@@ -139,6 +142,13 @@ mod tests {
             };
             assert!(!gives_up(&winner, &loser) && gives_up(&loser, &winner));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repeated_round_makes_way_only_for_a_better_rival() {
+        let mut rivals = Rivals { first_round: Some(Instant::now()), ..Rivals::new(TIMEOUT) };
+        assert!(!makes_way(&mut rivals, &request(5, 2, 9), 5).await);
+        assert_eq!(rivals.check(&request(5, 3, 9), Instant::now()), Err(Rival::Better));
     }
 
     #[tokio::test(start_paused = true)]

@@ -14,7 +14,7 @@
 use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use tenure_storage::{TypeConfig, Vote};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::time::cluster_time::LastMessage;
 
@@ -53,7 +53,7 @@ pub(crate) struct Suspicion {
     /// A leader's connection for appends has ended.
     pub(crate) stream_ended: Notify,
     /// A node with a shorter log has lost the leader too, so this node should ask again at once.
-    pub(crate) is_needed: Notify,
+    pub(crate) is_needed: watch::Sender<()>,
 }
 
 impl Suspicion {
@@ -81,7 +81,7 @@ impl Suspicion {
             return Err(Refusal::OldTerm);
         }
         if request.last_log_id < raft.last_log_id {
-            self.is_needed.notify_one();
+            self.is_needed.send_replace(());
             return Err(Refusal::ShorterLog);
         }
         Ok(())
@@ -97,7 +97,6 @@ pub(crate) fn is_from(message: Option<LastMessage>, vote: Vote) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use futures_util::FutureExt as _;
     use openraft::vote::leader_id_std::CommittedLeaderId;
     use tenure_storage::LogId;
 
@@ -127,8 +126,8 @@ mod tests {
     #[test]
     fn a_candidate_with_a_shorter_log_is_refused_and_prompts_this_node() {
         let suspicion = Suspicion { after: Mutex::new(LAST), ..Suspicion::default() };
-        assert!(suspicion.is_needed.notified().now_or_never().is_none());
+        let is_needed = suspicion.is_needed.subscribe();
         assert!(!grants(&suspicion, Vote::new_committed(4, 1), LAST, 5, 8));
-        assert!(suspicion.is_needed.notified().now_or_never().is_some());
+        assert!(is_needed.has_changed().unwrap());
     }
 }

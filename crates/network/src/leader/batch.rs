@@ -99,7 +99,7 @@ impl LeaderService {
         Ok(Reply::Batch(results.collect()))
     }
 
-    /// Answers all acquires during the hold of a restored cluster: each duplicate as ever, and the
+    /// Answers the acquires that are under the hold of a restored cluster: each duplicate as ever, and the
     /// others with `held`. If that is the answer to every command, it is that to the batch.
     async fn answer_held(
         &self,
@@ -108,9 +108,10 @@ impl LeaderService {
         held: Refusal,
         deadline: Instant,
     ) -> Outcome<()> {
+        let is_on_hold = |command| self.gate.check_not_held(std::slice::from_ref(command)).is_err();
         let all = commands.iter().zip(&mut *results);
         let (acquires, open): (Vec<_>, Vec<_>) =
-            all.filter(|(command, result)| result.is_none() && command.acquire().is_some()).unzip();
+            all.filter(|(command, result)| result.is_none() && is_on_hold(command)).unzip();
         let answers = self.answer_despite(&held, &acquires, deadline).await?;
         open.into_iter().zip(answers).for_each(|(result, answer)| *result = Some(answer));
         let is_held = |result: &Option<_>| matches!(result, Some(Err(Refusal::Restoring { .. })));

@@ -12,15 +12,14 @@ use crate::config::Config;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Formation {
-    /// None if the cluster does not wait.
+    /// None if the first nodes are all the voters.
     voters: Option<usize>,
     token_floor: u64,
 }
 
 impl Formation {
     pub(crate) fn new(config: &Config) -> Self {
-        let voters = config.voters.filter(|_| config.wait_for_voters);
-        Self { voters: voters.map(|it| it.get() as usize), token_floor: config.token_floor }
+        Self { voters: config.voters.map(|it| it.get() as usize), token_floor: config.token_floor }
     }
 
     /// The refusal of all acquires, while the cluster waits.

@@ -205,13 +205,21 @@ impl Gate {
         Ok(())
     }
 
-    /// Refuses acquires until the hold of a restored cluster has ended. Every state of the cluster
-    /// has the end of the hold, so no leader grants anything before it.
+    /// Refuses acquires until the hold of their scope in a restored cluster has ended. Every state of
+    /// the cluster has the holds, so no leader grants anything before it.
     pub(super) fn check_not_held(&self, commands: &[Command]) -> Outcome<()> {
-        let Some(held_until_ms) = self.state.held_until_ms() else { return Ok(()) };
-        if !commands.iter().any(|command| command.acquire().is_some()) {
+        let (all_ms, scopes) = (self.state.held_until_ms(), self.state.scope_holds());
+        if all_ms.is_none() && scopes.is_none() {
             return Ok(());
         }
+        let acquires = commands.iter().filter(|command| command.acquire().is_some());
+        let until_ms = |name: &Name| {
+            all_ms.max(scopes.as_ref().and_then(|scopes| scopes.until_ms(name.scope())))
+        };
+        let Some(held_until_ms) = acquires.flat_map(Command::names).filter_map(until_ms).max()
+        else {
+            return Ok(());
+        };
         match time::left(held_until_ms, self.present()?.ms) {
             0 => Ok(()),
             retry_after_ms => Err(Undecided::Refused(Refusal::Restoring { retry_after_ms })),

@@ -16,6 +16,7 @@ use crate::maintenance::dates::Dates;
 use crate::maintenance::history::Recorder;
 use crate::maintenance::scrub::Scrubs;
 use crate::membership::changes::Members;
+use crate::membership::creation::{self, Creation};
 use crate::observe::metrics::{GaugeValues, Metrics, Process};
 use crate::observe::outcomes::Outcomes;
 use crate::raft::vitals::Reporter;
@@ -49,6 +50,7 @@ pub(crate) struct App {
     pub(crate) security: Security,
     pub(crate) logins: Arc<Logins>,
     pub(crate) recovered: AtomicBool,
+    pub(crate) creation: Creation,
     /// Locked while a snapshot is taken and hashed for the operator, because that reads the whole
     /// state.
     pub(crate) hashing: Arc<tokio::sync::Mutex<()>>,
@@ -108,6 +110,7 @@ impl App {
     pub(crate) fn unready(&self) -> Option<&'static str> {
         if !self.recovered.load(Ordering::Relaxed) {
             return Some(match self.log.last() {
+                None if self.creation.is_awaited() => creation::WAITING,
                 None => "the node has not joined a cluster yet",
                 Some(_) => "the node is still replaying its log",
             });

@@ -39,7 +39,7 @@ use crate::listeners::http::guard::guard;
 use crate::listeners::http::hangup::Incoming;
 use crate::listeners::http::routes::Routes;
 use crate::listeners::{rpc, socket};
-use crate::request::origin::Origin;
+use crate::request::origin::{Authority, Origin};
 use crate::router::logins::Login;
 
 /// Time for the handshake of TLS.
@@ -64,8 +64,8 @@ pub(crate) async fn listen(
         let (app, router, native) = (Arc::clone(&app), router.clone(), Arc::clone(&native));
         connections.spawn(async move {
             let served = async {
-                let socket = timeout(HANDSHAKE, app.security.accept_http(socket)).await??;
-                let served = serve(socket, peer.ip(), &app, router, &native.drain, &place).await;
+                let accepted = timeout(HANDSHAKE, app.security.accept_http(socket)).await??;
+                let served = serve(accepted, peer.ip(), &app, router, &native.drain, &place).await;
                 let Some(upgraded) = served.map_err(io::Error::other)? else { return Ok(()) };
                 // Boxed, so that other connections do not hold its memory.
                 Box::pin(rpc::serve_upgraded(upgraded, peer.ip(), &native, &place)).await
@@ -86,7 +86,7 @@ pub(crate) async fn listen(
 
 /// Returns the connection if it goes on in the native protocol.
 async fn serve(
-    socket: Socket,
+    (socket, is_node): (Socket, bool),
     from: IpAddr,
     app: &App,
     router: Routes,
@@ -103,7 +103,10 @@ async fn serve(
     // The buffer's limit alone passes a larger head that arrives in one read.
     http.max_header_size(HTTP_HEAD_BYTES);
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
-        let origin = Origin::of(request.headers(), from, app);
+        let mut origin = Origin::of(request.headers(), from, app);
+        if is_node {
+            origin.authority = Authority::Full;
+        }
         let login = Login::new(&app.logins, from, origin.authority);
         let is_authenticated = login.as_ref().is_none_or(Login::is_authenticated);
         place.note_caller(login.as_ref().and_then(Login::principal));

@@ -17,7 +17,7 @@ use tenure_api::extension::{Detail, Extension};
 use tenure_api::frame::{
     Ask, ClientFrame, Decided, FRAME_BYTES, Offer, Position, Reply, Request, ServerFrame,
 };
-use tenure_api::{Refusal, TraceParent};
+use tenure_api::{Cause, Refusal, TraceParent};
 use tenure_state_machine::access::CredentialId;
 use tenure_state_machine::{Command, Via};
 use tenure_transport::wire::{self, Frames};
@@ -35,7 +35,7 @@ use crate::listeners::native::intake::Received;
 use crate::listeners::native::outbox::Outbox;
 use crate::listeners::native::pending::{Pending, PendingRequest, Resources};
 use crate::observe::names::command_name;
-use crate::request::admitted::{Admitted, Deadlines};
+use crate::request::admitted::{Admitted, Deadlines, is_timeout};
 use crate::request::budget::{MemoryReservation, Priority, Reservations, overloaded};
 use crate::request::offer_recipient::{MaybeOfferRecipient, OfferRecipient, may_be_offered};
 use crate::request::operation::{Completes, Operation, is_complete, only_acquires};
@@ -197,8 +197,9 @@ async fn read_requests(
         let may_shrink = admitted.recipient.is_none()
             && (Completes::of(&admitted.ask) == Completes::Some
                 || only_acquires(&admitted.ask, admitted.extension.as_ref()));
+        let deadline = own_deadline(&admitted.origin, admitted.deadlines.answer);
         let answered = client.router.run(admitted);
-        let task = answered.map(move |answered| client.push_answered(id, answered, permit));
+        let task = answered.map(move |it| client.push_answered(id, it, deadline, permit));
         if may_wait || may_shrink {
             waiting.spawn(id, task);
         } else {
@@ -384,7 +385,12 @@ impl PendingCommand {
             if let Some(answered) = client.router.stopped.run_until_cancelled(answered).await
                 && let Some(PendingRequest { id, resources, .. }) = client.pending.take(number)
             {
-                client.push_answered(id, answered, resources.permit);
+                client.push_answered(
+                    id,
+                    answered,
+                    own_deadline(&origin, deadline),
+                    resources.permit,
+                );
             }
         });
         table.pending.set_task(number, task.abort_handle());
@@ -481,7 +487,9 @@ impl Client {
     fn finish(self: &Arc<Self>, waiting: PendingRequest, decided: Result<Decided, Refusal>) {
         let PendingRequest { operation, origin, stopwatch, .. } = &waiting;
         self.router.monitor.decided(operation, origin, stopwatch, decided.as_ref());
-        self.push(waiting.id, decided.map(Reply::Answer), waiting.resources);
+        let deadline = own_deadline(origin, waiting.deadline);
+        let details = decided.as_ref().err().map_or_else(Vec::new, |it| self.mark(it, deadline));
+        self.push_detailed(waiting.id, decided.map(Reply::Answer), details, waiting.resources);
     }
 
     /// Answers requests when their deadline passes: refused or unknown, as far as it is known.
@@ -499,6 +507,7 @@ impl Client {
         self: &Arc<Self>,
         id: u64,
         answered: Result<Answered, Refusal>,
+        deadline: Option<Instant>,
         permit: OwnedSemaphorePermit,
     ) {
         let (reply, details, reservations) = match answered {
@@ -506,9 +515,19 @@ impl Client {
                 let is_local = via == Via::Local;
                 (Ok(if is_local { reply.known_locally() } else { reply }), details, reservations)
             }
-            Err(refusal) => (Err(refusal), Vec::new(), Reservations::default()),
+            Err(refusal) => {
+                let details = self.mark(&refusal, deadline);
+                (Err(refusal), details, Reservations::default())
+            }
         };
         self.push_detailed(id, reply, details, Resources { permit, reservations });
+    }
+
+    /// An unknown outcome has a cause only if the request has timed out at this node.
+    fn mark(&self, refusal: &Refusal, deadline: Option<Instant>) -> Vec<Detail> {
+        let timed_out = deadline.is_some_and(|deadline| is_timeout(refusal, deadline));
+        let cause = || self.router.no_leader_cause().unwrap_or(Cause::Unreachable);
+        Vec::from_iter(timed_out.then(cause).map(Detail::Cause))
     }
 
     fn push(self: &Arc<Self>, id: u64, reply: Result<Reply, Refusal>, resources: Resources) {
@@ -529,7 +548,7 @@ impl Client {
         if let (Some(login), Err(Refusal::Unauthenticated)) = (&self.login, &reply) {
             login.failed();
         }
-        let leader = self.router.other_leader();
+        let leader = self.router.named_leader();
         let weight = reply.as_ref().map_or(0, weight::reply);
         let frame = ServerFrame { id, leader, reply: reply.map(Reply::with_local_marks) };
         if weight < weight::LARGE {
@@ -548,6 +567,11 @@ impl Client {
             }
         });
     }
+}
+
+/// None for a forwarded request, whose timeout is that of the node that has forwarded it.
+fn own_deadline(origin: &Origin, deadline: Instant) -> Option<Instant> {
+    (origin.reach == Reach::Cluster).then_some(deadline)
 }
 
 fn encode(bytes: &mut Vec<u8>, frame: ServerFrame, details: Option<Vec<Detail>>) {

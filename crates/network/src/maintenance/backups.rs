@@ -102,6 +102,11 @@ impl Backups {
             self.router.check_readable()?;
             catch_up(&self.router).await?;
         }
+        if self.state.applied().index == 0 {
+            // A restore of it would begin an empty cluster.
+            let reason = "this node has no data to back up: ask a node that has kept its disk";
+            return Err(Refusal::InvalidArgument { field: None, reason: reason.to_owned() });
+        }
         self.newest.calendar.store();
         let begun_ms = self.state.applied().clock_ms;
         let built = self.state.clone().build_snapshot().await;

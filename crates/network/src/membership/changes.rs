@@ -572,7 +572,7 @@ async fn lock_until(
 
 fn retry_later(reason: String) -> Undecided {
     let retry_after_ms = u64::try_from(RETRY.as_millis()).unwrap_or(u64::MAX);
-    Undecided::Refused(Refusal::Overloaded { reason, retry_after_ms })
+    Undecided::Refused(Refusal::too_early(&reason, retry_after_ms))
 }
 
 type Written<T> = Result<

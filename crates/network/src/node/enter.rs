@@ -1,24 +1,29 @@
 //! The last step of a start. The node checks that it can do no harm, and then takes part in Raft.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Once};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use openraft::errors::{InitializeError, RaftError};
 use tenure_api::NodeAddress;
 use tenure_storage::Member;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{JoinMode, Node};
 use crate::autopilot::{polls, splits};
 use crate::election::control;
 use crate::error::StartError;
 use crate::listeners::app::App;
-use crate::membership::{copies, enter};
+use crate::membership::{copies, creation, enter};
 use crate::node::moved;
 use crate::node::peers::others;
 use crate::participation::{Decision, Facts};
 use crate::raft::send::PeerDialler;
+
+/// How often a node that waits for its cluster asks the other first nodes.
+const ASK_AGAIN: Duration = Duration::from_millis(500);
 
 impl Node {
     /// Lets the node take part in Raft after all checks that it can do no harm.
@@ -84,37 +89,42 @@ impl Node {
                 enter::join(dialler, members, &NodeAddress { id, http, rpc }).await
             }
             JoinMode::Bootstrap(first) => {
-                check(dialler, self.ask_first_nodes(dialler, first).await)
+                let alone_at = Instant::now() + self.shared.config.alone_after;
+                if self.shared.config.awaits_creation {
+                    self.await_creation(dialler, first, alone_at).await
+                } else {
+                    check(dialler, ask_first_nodes(dialler, first, alone_at).await)
+                }
             }
         }
     }
 
-    async fn ask_first_nodes(
+    /// Returns when an administrator has ordered a new cluster here, or at another first node. Keeps
+    /// asking meanwhile, because the others may get their data back.
+    async fn await_creation(
         &self,
         dialler: &PeerDialler,
         first: &BTreeMap<u64, Member>,
-    ) -> Facts<'static> {
-        let (identity, id) = (&dialler.identity, dialler.identity.node_id);
-        let is_alone = first.keys().all(|first| *first == id);
-        let was_member = if is_alone {
-            timeout(self.shared.config.alone_after, identity.has_outgrown(first)).await.is_ok()
-        } else {
-            let others = first.iter().filter(|(other, _)| **other != id);
-            let others = others.map(|(other, member)| (*other, member.rpc.as_str()));
-            // Another empty node may have given up already, and never answers. The members still get
-            // the time to say that this node was one of them.
-            let is_late = identity.met_successor.cancelled().then(|()| sleep(dialler.timeout * 2));
-            tokio::select! {
-                biased;
-                is_seen = enter::is_seen(dialler, others, id) => is_seen,
-                () = identity.has_outgrown(first) => true,
-                () = is_late => false,
+        alone_at: Instant,
+    ) -> Result<(), StartError> {
+        let (mut orders, mut order) = (self.shared.creation.await_orders(), None);
+        let (mut had_met_log, warn) = (false, Once::new());
+        loop {
+            check(dialler, ask_first_nodes(dialler, first, alone_at).await)?;
+            let has_met_log = dialler.identity.has_met_log.swap(false, Ordering::Relaxed);
+            // A round lasts as long as any node is down, so its first answers may be out of date.
+            let is_due = match has_met_log {
+                true => had_met_log,
+                false => order.take().is_some_and(|order: creation::Order| order.send(()).is_ok()),
+            };
+            if is_due {
+                return Ok(());
             }
-        };
-        Facts::Bootstrap {
-            is_alone,
-            was_member,
-            met_successor: identity.met_successor.is_cancelled(),
+            had_met_log = has_met_log;
+            if !has_met_log {
+                warn.call_once(|| tracing::warn!("{}: {}", creation::WAITING, creation::ADVICE));
+                order = timeout(ASK_AGAIN, orders.recv()).await.ok().flatten();
+            }
         }
     }
 
@@ -126,6 +136,32 @@ impl Node {
             Err(error) => Err(StartError::Raft(error.to_string())),
         }
     }
+}
+
+/// A node that is alone on its list gives other members until `alone_at` to call.
+async fn ask_first_nodes(
+    dialler: &PeerDialler,
+    first: &BTreeMap<u64, Member>,
+    alone_at: Instant,
+) -> Facts<'static> {
+    let (identity, id) = (&dialler.identity, dialler.identity.node_id);
+    let is_alone = first.keys().all(|first| *first == id);
+    let was_member = if is_alone {
+        timeout_at(alone_at, identity.has_outgrown(first)).await.is_ok()
+    } else {
+        let others = first.iter().filter(|(other, _)| **other != id);
+        let others = others.map(|(other, member)| (*other, member.rpc.as_str()));
+        // Another empty node may have given up already, and never answers. The members still get
+        // the time to say that this node was one of them.
+        let is_late = identity.met_successor.cancelled().then(|()| sleep(dialler.timeout * 2));
+        tokio::select! {
+            biased;
+            is_seen = enter::is_seen(dialler, others, id) => is_seen,
+            () = identity.has_outgrown(first) => true,
+            () = is_late => false,
+        }
+    };
+    Facts::Bootstrap { is_alone, was_member, met_successor: identity.met_successor.is_cancelled() }
 }
 
 fn check(dialler: &PeerDialler, facts: Facts<'_>) -> Result<(), StartError> {

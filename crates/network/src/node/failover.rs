@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::listeners::app::App;
-use crate::node::{Node, cut_off};
+use crate::node::Node;
 use crate::raft::deposed::Deposed;
 use crate::raft::leader_watch::Watch;
 
@@ -24,9 +24,6 @@ impl Node {
         };
         self.spawn(deposed.run());
         self.spawn(dial_candidates(Arc::clone(&self.shared)));
-        if config.spans_regions() && config.region.is_some() {
-            self.spawn(cut_off::run(Arc::clone(&self.shared)));
-        }
     }
 }
 

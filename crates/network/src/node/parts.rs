@@ -223,9 +223,8 @@ impl Core {
                 DIAL,
                 Early::new(raft.clone(), Arc::clone(&dialler.identity), Arc::clone(metrics)),
             ),
-            stalls: self.board.stalls.clone(),
+            board: Arc::clone(&self.board),
             roles,
-            cut_off: watch::Sender::new(false),
             spans_regions: config.spans_regions(),
             monitor: Monitor {
                 metrics: Arc::clone(metrics),
@@ -285,6 +284,7 @@ impl Core {
             security: security.clone(),
             logins,
             recovered: AtomicBool::new(false),
+            creation: Default::default(),
             hashing: Arc::default(),
             backups: Backups::new(router, log, &dialler.identity, &calendar),
             dates: Dates::new(&calendar, time, state, dialler),

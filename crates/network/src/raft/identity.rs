@@ -23,7 +23,8 @@
 //!   not earlier ones, and not what a caller says.
 //! - **Empty disk.** A node with an empty disk may take part in Raft only if its id was never seen to
 //!   vote or to acknowledge anything. Otherwise a voter that has lost its disk could vote twice. The
-//!   first nodes of a cluster ask each other, and begin when all have answered. Their list may be out
+//!   first nodes of a cluster ask each other, and begin when all have answered and an administrator
+//!   has ordered it ([`crate::membership::creation`]). Their list may be out
 //!   of date: the cluster has grown, or the others were replaced. So a first node also gives up when
 //!   it gets a call from or for a member that is not on the list. One that is alone on its list first
 //!   waits for such a call.
@@ -74,8 +75,8 @@
 //!
 //! - Two disks that were last used by an earlier build have no incarnation. Only the cluster ids
 //!   can show that they belong to different clusters.
-//! - An empty node that is alone on its list begins a second cluster if no member reaches it while it
-//!   waits.
+//! - An empty node that is alone on its list begins a second cluster if it is told to, or needs no
+//!   order, and no member reaches it while it waits.
 //! - If exactly half of the voters are foreign, neither half is a majority. The two halves do not
 //!   talk to each other, and no node stops by itself.
 //! - Only the nodes that have counted the lost votes and acknowledgements can notice an older copy.
@@ -167,6 +168,8 @@ pub(crate) struct Identity {
     foreign: Mutex<BTreeMap<u64, Incarnation>>,
     /// Cancelled when a node that this one has called is of a later generation than the first.
     pub(crate) met_successor: CancellationToken,
+    /// Set when a node that this one has called has a log.
+    pub(crate) has_met_log: AtomicBool,
     /// The build of this node, with the cluster versions that it supports.
     pub(crate) build: Build,
     /// The builds of the other nodes, by their last handshakes.
@@ -206,6 +209,7 @@ impl Identity {
             removed: CancellationToken::new(),
             foreign: Mutex::default(),
             met_successor: CancellationToken::new(),
+            has_met_log: AtomicBool::new(false),
             build: Build { build: build.to_owned(), ..Build::knowing(storage.versions) },
             builds: Mutex::default(),
             committed: Mutex::default(),
@@ -320,9 +324,11 @@ impl Identity {
                 region,
                 profile,
                 process,
+                last,
                 ..
             } => {
                 check_called(called, node_id)?;
+                self.has_met_log.fetch_or(last.is_some(), Ordering::Relaxed);
                 self.builds.lock().insert(node_id, build.clone());
                 if founding.is_some_and(|theirs| theirs.incarnation.generation > 1) {
                     self.met_successor.cancel();

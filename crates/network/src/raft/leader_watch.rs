@@ -6,7 +6,6 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::VoteRequest;
@@ -118,9 +117,13 @@ impl Watch {
 
     fn heard(&self, id: u64) {
         if self.damping.lock().heard(id) {
+            let reaction = match self.suspended_limit {
+                Some(limit) => format!("raises its silence timeout to {limit:?}"),
+                None => "ignores silence".to_owned(),
+            };
             tracing::info!(
                 node = id,
-                "a node that seemed silent is alive, so this node ignores silence for a minute"
+                "a node that seemed silent is alive, so this node {reaction} for a minute"
             );
         }
     }
@@ -234,39 +237,46 @@ impl Watch {
             && !self.stopping.is_cancelled()
     }
 
-    /// Asks for pre-votes until this node stands, or the suspicion ends.
+    /// Asks for pre-votes until this node stands, or the suspicion ends. Each voter is asked at its
+    /// own pace, so that one that is lost with the leader delays no further request to another.
     async fn campaign(&self, vote: Vote, evidence: Evidence) {
-        let (mut pause, mut has_stood) = (self.heartbeat / 4, false);
-        // Raft shows its new vote only after a sync. Another round would take the vote's connections.
-        while !has_stood && self.may_stand(vote) {
-            let round = self.round(vote, evidence, &mut has_stood);
-            drop(timeout(self.election_min * 2, round).await);
-            drop(timeout(pause, self.dialler.leadership.suspicion.is_needed.notified()).await);
-            pause = (pause * 2).min(self.election_min / 2);
-        }
-    }
-
-    /// One round of pre-votes.
-    async fn round(&self, vote: Vote, evidence: Evidence, has_stood: &mut bool) {
         let (own, leader) = (self.dialler.identity.node_id, vote.leader_id.voted_for);
-        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        let last_log_id = self.raft.data_metrics().borrow_watched().last_log;
-        let voters = members.voter_ids().filter(|id| ![own, leader].contains(id));
-        let voters = voters.filter_map(|id| Some((id, members.get_node(&id)?.clone())));
-        let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, own), last_log_id);
+        let members = &self.raft.server_metrics().borrow_watched().membership_config.clone();
         let (leadership, began) = (&self.dialler.leadership, Instant::now());
-        let mut responses = pre_votes::ask(&self.dialler, voters, &request, self.election_min);
-        let mut granted = BTreeSet::from([own]);
-        // Late responses are awaited too, because their connections are the spare ones.
-        while let Some((id, response)) = responses.next().await {
-            granted.extend(response.is_some_and(|response| response.vote_granted).then_some(id));
+        let (granted, has_stood) = (&Mutex::new(BTreeSet::from([own])), &AtomicBool::new(false));
+        // Raft shows its new vote only after a sync. Another request would take the vote's connection.
+        let is_open = move || !has_stood.load(Ordering::Relaxed) && self.may_stand(vote);
+        let has_won = move |id, is_granted: bool| {
+            let mut granted = granted.lock();
+            granted.remove(&id);
+            granted.extend(is_granted.then_some(id));
             let is_majority = |set: &BTreeSet<u64>| (set & &granted).len() * 2 > set.len();
-            let has_won = members.get_joint_config().iter().all(is_majority);
-            let may_stand = has_won && !*has_stood && self.may_stand(vote);
-            if may_stand && leadership.rivals.lock().stand(&request, began).is_ok() {
-                *has_stood = true;
-                control::stand(&self.raft, leadership, vote, own, evidence.into()).await;
+            members.get_joint_config().iter().all(is_majority)
+        };
+        let canvass = |(id, member)| async move {
+            let mut pause = self.heartbeat / 4;
+            let mut is_needed = leadership.suspicion.is_needed.subscribe();
+            while is_open() {
+                let last_log_id = self.raft.data_metrics().borrow_watched().last_log;
+                let request =
+                    VoteRequest::new(Vote::new(vote.leader_id.term + 1, own), last_log_id);
+                let asked =
+                    pre_votes::ask_one(&self.dialler, id, member, &request, self.election_min);
+                let response = timeout(self.election_min * 2, asked).await.ok().flatten();
+                if has_won(id, response.is_some_and(|response| response.vote_granted))
+                    && is_open()
+                    && leadership.rivals.lock().stand(&request, began).is_ok()
+                {
+                    has_stood.store(true, Ordering::Relaxed);
+                    control::stand(&self.raft, leadership, vote, own, evidence.into()).await;
+                }
+                drop(timeout(pause, is_needed.changed()).await);
+                pause = (pause * 2).min(self.election_min / 2);
             }
-        }
+        };
+        let voters = members.voter_ids().filter(|id| ![own, leader].contains(id));
+        leadership.rivals.lock().first_round = Some(began);
+        join_all(voters.filter_map(|id| Some((id, members.get_node(&id)?))).map(canvass)).await;
+        leadership.rivals.lock().first_round = None;
     }
 }

@@ -10,20 +10,27 @@ use tenure_storage::{Member, TypeConfig};
 
 use crate::raft::send::{Network, PeerDialler};
 
-/// The response of each voter, in the order of arrival. None if the request has failed or was held
-/// back: the same delays and checks apply as to Raft's own rounds.
+/// None if the request has failed or was held back: the same delays and checks apply as to Raft's own
+/// rounds.
+pub(super) async fn ask_one(
+    dialler: &PeerDialler,
+    id: u64,
+    member: &Member,
+    request: &VoteRequest<TypeConfig>,
+    limit: Duration,
+) -> Option<VoteResponse<TypeConfig>> {
+    let mut peer = Network(dialler.clone()).new_client(id, member).await;
+    peer.pre_vote(request.clone(), RPCOption::new(limit)).await.ok()
+}
+
+/// The response of each voter, in the order of arrival.
 pub(super) fn ask(
     dialler: &PeerDialler,
     voters: impl Iterator<Item = (u64, Member)>,
     request: &VoteRequest<TypeConfig>,
     limit: Duration,
 ) -> impl Stream<Item = (u64, Option<VoteResponse<TypeConfig>>)> + Unpin {
-    let ask_one = |(id, member)| {
-        let (mut network, request) = (Network(dialler.clone()), request.clone());
-        async move {
-            let mut peer = network.new_client(id, &member).await;
-            (id, peer.pre_vote(request, RPCOption::new(limit)).await.ok())
-        }
-    };
-    voters.map(ask_one).collect::<FuturesUnordered<_>>()
+    let ask =
+        |(id, member)| async move { (id, ask_one(dialler, id, &member, request, limit).await) };
+    voters.map(ask).collect::<FuturesUnordered<_>>()
 }

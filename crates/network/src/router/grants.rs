@@ -31,10 +31,19 @@ impl Router {
     /// # Errors
     /// The refusal of the request.
     pub(crate) async fn authenticate(&self, login: &Login) -> Result<(), Refusal> {
+        self.authenticate_for(login, None).await
+    }
+
+    /// As [`Router::authenticate`], and the credential must also allow `need`.
+    pub(crate) async fn authenticate_for(
+        &self,
+        login: &Login,
+        need: Option<Need<'_>>,
+    ) -> Result<(), Refusal> {
         login.check()?;
         let deadline = Instant::now() + self.request_timeout;
         let origin = login.origin();
-        let allowed = self.authorize(None, origin.authority, deadline).await;
+        let allowed = self.authorize(need, origin.authority, deadline).await;
         allowed.inspect_err(|refusal| self.audit.denied(&origin, "log_in", refusal))
     }
 

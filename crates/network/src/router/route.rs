@@ -2,7 +2,7 @@
 //!
 //! This node answers listings, stale reads and the duplicates that it knows. The leader decides the
 //! rest. If that is another node, the request is forwarded once. If there is no leader, it is held
-//! until there is one, or until its deadline. A node that is cut off from the leader refuses it.
+//! until there is one, or until its deadline.
 
 use std::time::Duration;
 
@@ -90,7 +90,6 @@ impl Router {
             let asked = match now.other_leader {
                 _ if now.serves && self.is_stuck() => Err(Undecided::NotProposed),
                 _ if now.serves => self.decide(admitted).await,
-                _ if *self.cut_off.borrow() && may_end_early(ask) => return Err(Refusal::NoLeader),
                 other @ Some(_) if origin.reach != Reach::Cluster => {
                     return Err(Refusal::NotLeader { leader: other });
                 }
@@ -141,16 +140,11 @@ impl Router {
         let ask = with_remaining_wait(ask.clone(), deadlines.wait);
         tokio::select! {
             answered = self.forwarder.forward_admitted(leader, ask, admitted, deadlines.answer) => answered,
-            never = self.stalls.watch_request(deadlines.wait) => match never {},
-            () = self.until_cut_off(), if ends_early => Err(Undecided::Unknown),
+            never = self.board.stalls.watch_request(deadlines.wait) => match never {},
             // In one region, a request without a wait ends soon: its client asks another node.
             () = self.replaced(leader), if ends_early || deadlines.wait.is_some() => Err(Undecided::Unknown),
             () = self.stopping.cancelled(), if deadlines.wait.is_some() => Err(Undecided::Unknown),
         }
-    }
-
-    async fn until_cut_off(&self) {
-        drop(self.cut_off.subscribe().wait_for(|is_cut_off| *is_cut_off).await);
     }
 
     /// Returns some time after another node has replaced `leader`.

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
+use tenure_api::extension::cause_of;
 use tenure_api::frame::{Ask, Change, Reply};
 use tenure_api::handshake::{self, Hello, MAGIC, Role};
+use tenure_api::{Cause, Refusal};
 use tenure_network::clock::{Clock, RealClock};
 use tenure_network::{Config, JoinMode, Node, Profile, Security, Setup};
 use tenure_state_machine::{Acquire, Answer, Attempt, Command, Complete, Holder, Name, Payload};
 use tenure_storage::{Disk, Member, SimulatedDisk};
-use tenure_transport::{Connection, DialTimeouts, Dialler};
+use tenure_transport::{Connection, DialTimeouts, Dialler, Sender};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -91,7 +93,10 @@ impl Cluster {
     pub(crate) async fn bootstrap(mut self, nodes: u64) -> Self {
         self.start_first(nodes).await;
         self.lead(1).await;
-        self.caller(1).await.cycle(0).await.unwrap();
+        // A new cluster grants nothing while it lacks voters.
+        if self.config.voters.is_none_or(|voters| u64::from(voters.get()) <= nodes) {
+            self.caller(1).await.cycle(0).await.unwrap();
+        }
         sleep(ms(3000)).await;
         self
     }
@@ -220,9 +225,20 @@ impl Cluster {
 
     /// The whole HTTP response.
     pub(crate) async fn get(&self, id: u64, path: &str) -> String {
+        self.http(id, &format!("GET {path}"), "Connection: close", "").await
+    }
+
+    /// Returns when the node has closed the connection, at the latest because it is idle.
+    pub(crate) async fn post(&self, id: u64, path: &str, body: &str) -> String {
+        self.http(id, &format!("POST {path}"), "Content-Type: application/json", body).await
+    }
+
+    async fn http(&self, id: u64, line: &str, header: &str, body: &str) -> String {
         let mut socket = self.links.memory.dial(&member(id).http).await.unwrap();
+        let headers = format!("Host: localhost\r\n{header}");
+        let length = body.len();
         let request =
-            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+            format!("{line} HTTP/1.1\r\n{headers}\r\nContent-Length: {length}\r\n\r\n{body}");
         socket.write.write_all(request.as_bytes()).await.unwrap();
         let mut response = String::new();
         socket.read.read_to_string(&mut response).await.unwrap();
@@ -297,6 +313,15 @@ impl Caller {
             Reply::Answer(decided) => Ok(decided.answer),
             other => panic!("{other:?}"),
         }
+    }
+
+    /// The cause that the node gives for the unknown outcome of this command.
+    pub(crate) async fn cause_of_unknown(&self, command: Command) -> Option<Cause> {
+        let ask = || Some(Ask::Command { command, wait_ms: 0 });
+        let sent = self.0.exchange(1, ask, ms(10_000), Sender::Own.into(), None).await;
+        let (frame, details) = sent.unwrap().unwrap();
+        assert_eq!(frame.reply, Err(Refusal::OutcomeUnknown));
+        cause_of(&details)
     }
 
     /// Sends an acquire that waits for its turn.

@@ -10,11 +10,10 @@ use tokio::time::sleep;
 use crate::cluster::{Cluster, acquire, member, ms, within};
 
 /// Node 1 alone, which wants three voters.
-async fn founder(wait_for_voters: bool, token_floor: u64) -> Cluster {
+async fn founder(token_floor: u64) -> Cluster {
     let mut cluster = Cluster::default();
     cluster.config.token_floor = token_floor;
     cluster.config.voters = NonZeroU32::new(3);
-    cluster.config.wait_for_voters = wait_for_voters;
     cluster.config.expected_peers = (1..=4).map(|id| member(id).rpc).collect();
     cluster.start_first(1).await;
     cluster.lead(1).await;
@@ -41,7 +40,7 @@ async fn has_splits(cluster: &Cluster, count: u64) -> bool {
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_waits_for_its_voters_only_until_its_first_grant() {
     for token_floor in [0, 1 << 40] {
-        let mut cluster = founder(true, token_floor).await;
+        let mut cluster = founder(token_floor).await;
         cluster.start(2).await;
         sleep(ms(5000)).await;
         let caller = cluster.caller(2).await;
@@ -72,14 +71,12 @@ async fn a_new_cluster_waits_for_its_voters_only_until_its_first_grant() {
 
 #[tokio::test(start_paused = true)]
 async fn a_split_is_reported_whenever_the_other_cluster_responds_and_stops_nothing() {
-    let mut cluster = founder(false, 0).await;
+    let mut cluster = founder(0).await;
     found_another(&mut cluster, 4).await;
     within(5, "the split is found", async || has_splits(&cluster, 1).await).await;
-    for id in [1, 4] {
-        cluster.caller(id).await.cycle(0).await.unwrap();
-    }
 
     grow(&mut cluster, &[2, 3]).await;
+    cluster.caller(1).await.cycle(0).await.unwrap();
     cluster.set_cut(1, 4, true);
     within(31, "the alarm ends", async || has_splits(&cluster, 0).await).await;
     cluster.set_cut(1, 4, false);

@@ -357,7 +357,7 @@ async fn learners_that_ask_for_it_are_promoted_until_there_are_enough_voters() {
     let mut cluster = Cluster::default();
     cluster.config.voters = 3.try_into().ok();
     let mut cluster = cluster.bootstrap(1).await;
-    assert!(cluster.get(1, "/v1/cluster").await.contains("has 1 of the 3 voters"));
+    assert!(cluster.get(1, "/v1/cluster").await.contains("until it has 3 voters"));
     for id in 2..=5 {
         cluster.config.voters = 3.try_into().ok().filter(|_| id != 2);
         cluster.start(id).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tenure_api::frame::{Ask, Change, Consistency};
+use tenure_api::frame::{Ask, Change};
 use tenure_network::Config;
 use tenure_state_machine::{Answer, Command, Complete};
 use tokio::time::{Instant, sleep};
@@ -143,34 +143,84 @@ async fn a_learner_ends_its_requests_to_a_replaced_leader_but_not_its_completes(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_is_cut_off_from_the_leader_refuses_at_once() {
-    for (config, is_busy) in [(wan(), true), (auto(), true), (wan(), false)] {
-        let cluster = far(config, |_| {}).await;
-        let (complete, caller) = (complete_of_new_lease(&cluster).await, cluster.caller(3).await);
-        assert_eq!(try_acquire(&cluster, 3).await.0, "");
-        let (term, load) = (cluster.term(), cluster.caller(1).await.load(300, ms(100), 0));
-        let load = is_busy.then(|| tokio::spawn(load));
-        cluster.set_cut(1, 3, true);
-        let (refusal, took) = try_acquire(&cluster, 3).await;
-        assert!(refusal.contains("OutcomeUnknown"), "{refusal}");
-        assert!(!is_busy || took < ms(2500), "{took:?}");
-        sleep(ms(if is_busy { 0 } else { 3000 })).await;
-        for _ in 0..100 {
-            assert_eq!(try_acquire(&cluster, 3).await, ("NoLeader".to_owned(), Duration::ZERO));
+async fn only_a_nodes_own_timeout_marks_an_unknown_outcome_and_closes_the_connection() {
+    let mut cluster = far(wan(), with_timeout).await;
+    cluster.start(4).await;
+    cluster.catches_up(4, 30).await;
+    // Node 4 is cut off, or it hands its requests back to their clients after a leader change.
+    for (silent, is_timeout) in [(4, true), (1, false)] {
+        within(30, "it serves", async || try_acquire(&cluster, 4).await.0.is_empty()).await;
+        set_silent(&cluster, silent, true);
+        let body = |key| format!(r#"{{"scope":"s","key":"{key}-{silent}","lease_ms":30000}}"#);
+        let batch = format!(r#"{{"commands":[{{"acquire":{}}}]}}"#, body("batch"));
+        let (single, caller) = (body("single"), cluster.caller(4).await);
+        let (single, batch, cause) = tokio::join!(
+            cluster.post(4, "/v1/acquire", &single),
+            cluster.post(4, "/v1/batch", &batch),
+            caller.cause_of_unknown(Command::Acquire(acquire("test", 30_000))),
+        );
+        for response in [single, batch] {
+            assert!(response.contains("outcome_unknown"), "{response}");
+            assert_eq!(response.contains("x-tenure-timed-out: true"), is_timeout, "{response}");
+            assert_eq!(response.contains("connection: close"), is_timeout, "{response}");
+        }
+        assert_eq!(cause.is_some(), is_timeout);
+        set_silent(&cluster, silent, false);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_a_majority_closes_the_connection_of_a_failed_request() {
+    let cluster = far(wan(), |_| {}).await;
+    set_silent(&cluster, 1, true);
+    sleep(ms(5000)).await;
+    let response = cluster.post(1, "/v1/acquire", r#"{"scope":"s","key":"k"}"#).await;
+    assert!(response.contains("connection: close"), "{response}");
+}
+
+async fn names_leader(cluster: &Cluster, id: u64) -> bool {
+    cluster.get(id, "/livez").await.contains("x-tenure-leader")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_cut_off_names_no_leader_but_holds_its_requests() {
+    let (voter, learner) = (3, 4);
+    let cuts: [(u64, &[u64]); 3] = [(voter, &[1]), (voter, &[1, 2, 4]), (learner, &[1])];
+    for config in [wan(), auto()] {
+        for (id, others) in cuts {
+            let mut cluster = far(config.clone(), |_| {}).await;
+            cluster.start(learner).await;
+            cluster.catches_up(learner, 30).await;
+            let (term, load) = (cluster.term(), cluster.caller(1).await.load(300, ms(100), 0));
+            let load = tokio::spawn(load);
+            others.iter().for_each(|other| cluster.set_cut(id, *other, true));
+            sleep(ms(1000)).await;
+            assert!(names_leader(&cluster, id).await, "a short outage sends no client away");
+            sleep(ms(700)).await;
+            for _ in 0..3 {
+                assert!(!names_leader(&cluster, id).await, "node {id} without {others:?}");
+                // After a quick refusal, a pool behind a TCP balancer would reuse this connection first.
+                let (refusal, took) = try_acquire(&cluster, id).await;
+                assert!(!refusal.is_empty() && took > ms(1000), "{refusal} after {took:?}");
+            }
+            others.iter().for_each(|other| cluster.set_cut(id, *other, false));
+            within(3, "it names the leader again", async || names_leader(&cluster, id).await).await;
+            assert_eq!((try_acquire(&cluster, id).await.0.as_str(), cluster.term()), ("", term));
+            load.abort();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_members_of_an_idle_cluster_always_name_the_leader() {
+    for config in [wan(), auto()] {
+        let mut cluster = far(config, |_| {}).await;
+        cluster.start(4).await;
+        cluster.catches_up(4, 30).await;
+        for _ in 0..200 {
+            assert!(names_leader(&cluster, 3).await && names_leader(&cluster, 4).await);
             sleep(ms(100)).await;
         }
-        assert!(!cluster.get(3, "/livez").await.contains("x-tenure-leader"));
-        let Command::Complete(Complete { name, .. }) = complete.clone() else { panic!() };
-        caller.ask(Ask::Get { name, consistency: Consistency::Stale }).await.unwrap();
-
-        // Its caller may have left, so a complete still waits for the leader.
-        let completing = tokio::spawn(async move { caller.command(complete).await });
-        sleep(ms(500)).await;
-        assert!(!completing.is_finished());
-        cluster.set_cut(1, 3, false);
-        within(3, "it serves again", async || try_acquire(&cluster, 3).await.0.is_empty()).await;
-        assert_eq!(cluster.term(), term);
-        load.iter().for_each(tokio::task::JoinHandle::abort);
     }
 }
 
@@ -184,7 +234,7 @@ async fn in_an_outage_of_the_whole_cluster_a_voter_still_holds_its_requests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_reaches_its_leader_in_one_direction_is_not_cut_off() {
+async fn a_voter_that_reaches_its_leader_in_one_direction_still_forwards() {
     let cluster = far(wan(), |_| {}).await;
     tokio::spawn(cluster.caller(1).await.load(300, ms(100), 0));
     cluster.block_dials(1, 3);

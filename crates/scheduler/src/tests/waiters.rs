@@ -133,3 +133,24 @@ fn the_earlier_requests_of_a_frozen_holder_are_dismissed_if_others_wait() {
         assert_eq!(waiters.woken(), Vec::from_iter(is_dismissed.then_some(1)));
     }
 }
+
+#[test]
+fn a_frozen_process_is_recognized_in_the_names_of_its_requests() {
+    let by =
+        |holder, number| Acquire { holder: Holder::new(holder).unwrap(), ..attempt("a", number) };
+    for case @ (holder, waiter, is_dismissed) in [
+        ("web:1 | POST /pay 0000000a", "web:1 | POST /pay 0000000b", true),
+        ("web:1 | POST /a | b", "web:1", true),
+        ("web:1 | POST /pay", "web:12 | POST /pay", false),
+        ("web|1", "web|2", false),
+        (" | POST /pay", " | POST /pay", false),
+    ] {
+        let (mut leader, mut records) = (Leader::new(), Records::default());
+        records.apply(100, vec![Command::Acquire(by(holder, 0))]);
+        let waiters = &mut leader.scheduler.waiters;
+        let id = waiters.join(&by(waiter, 1), 1, 1, 50, ms(0));
+        waiters.join(&by("other", 2), 1, 2, 0, ms(0));
+        waiters.suspect_holder_of(&name("a"), &records.get(&name("a")).unwrap(), 1100);
+        assert_eq!(waiters.turn(&id) == Turn::Dismissed, is_dismissed, "{case:?}");
+    }
+}

@@ -12,6 +12,12 @@ use crate::proposal::Reservation;
 /// Each one that leaves wakes one more.
 const WAKE_AT_ONCE: usize = 64;
 
+/// The part of a holder's name that all requests of one process share. Middleware appends " | " and a
+/// description of the request.
+pub(super) fn process_of(holder: &Holder) -> &str {
+    holder.as_str().split_once(" | ").map_or(holder.as_str(), |(process, _)| process)
+}
+
 /// Where an acquirer stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
@@ -198,10 +204,11 @@ impl<W: Clone> Line<W> {
         woken.extend(rank.and_then(|rank| self.get_mut(rank)).map(Acquirer::dismiss));
     }
 
-    /// Dismisses the requests that `holder` has sent before `since_ms`, if others wait.
-    pub(super) fn dismiss_holder(&mut self, holder: &Holder, since_ms: u64, woken: &mut Vec<W>) {
-        let is_suspect =
-            |it: &Acquirer<W>| it.acquire.holder == *holder && it.arrived_ms < since_ms;
+    /// Dismisses the requests that `process` has sent before `since_ms`, if others wait.
+    pub(super) fn dismiss_holder(&mut self, process: &str, since_ms: u64, woken: &mut Vec<W>) {
+        let is_suspect = |it: &Acquirer<W>| {
+            process_of(&it.acquire.holder) == process && it.arrived_ms < since_ms
+        };
         if !self.acquirers.values().all(|it| is_suspect(it)) {
             let suspects = self.acquirers.values_mut().filter(|it| is_suspect(it));
             woken.extend(suspects.map(|it| it.dismiss()));

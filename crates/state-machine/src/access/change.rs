@@ -191,6 +191,11 @@ impl Access {
             }
         };
         let mut tombstones = self.0.tombstones.clone();
+        if version >= Tombstones::EXPIRED_SINCE {
+            for expired in self.0.credentials.values().filter(|one| !one.is_live(clock_ms)) {
+                tombstones.record(Some(expired), None, Cause::Expired);
+            }
+        }
         if version >= Tombstones::SINCE {
             let cause = match change {
                 AccessChange::Revoke(_) => Cause::Revoked,
@@ -200,6 +205,23 @@ impl Access {
             tombstones.record(old.as_deref(), table.get(&change.id()).map(Arc::as_ref), cause);
         }
         Ok((Self(Tables { credentials: table, tombstones }), done))
+    }
+
+    /// The table without the credentials and the replaced secrets that have ended by `clock_ms`. For
+    /// a restore, which sets the clock back.
+    #[must_use]
+    pub fn without_expired(&self, clock_ms: u64, version: ClusterVersion) -> Self {
+        let Tables { mut credentials, mut tombstones } = self.0.clone();
+        let cause =
+            if version >= Tombstones::EXPIRED_SINCE { Cause::Expired } else { Cause::Revoked };
+        credentials.retain(|_, one| {
+            if !one.is_live(clock_ms) && version >= Tombstones::SINCE {
+                tombstones.record(Some(one), None, cause);
+            }
+            Arc::make_mut(one).secrets.retain(|secret| secret.is_live(clock_ms));
+            one.is_live(clock_ms)
+        });
+        Self(Tables { credentials, tombstones })
     }
 }
 

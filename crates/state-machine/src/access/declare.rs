@@ -26,24 +26,30 @@ impl Access {
     ) -> Result<Option<AccessChange>, Invalid> {
         let how = match self.ended_by(&principal, clock_ms) {
             None => return self.reinstate(principal, name, grants, overlap_ms, clock_ms),
-            Some(Cause::Revoked) => "revoked",
-            Some(Cause::Rotated | Cause::RotatedAtOnce) => "replaced by a rotation",
+            Some(Cause::Revoked) => "was revoked",
+            Some(Cause::Rotated | Cause::RotatedAtOnce) => "was replaced by a rotation",
+            Some(Cause::Expired) => "has expired",
         };
-        Err(Invalid::argument("reinstate", format!("is required, because this secret was {how}")))
+        Err(Invalid::argument("reinstate", format!("is required, because this secret {how}")))
     }
 
-    /// Whether this secret was revoked, or rotated without an overlap, as after a leak.
+    /// Whether this secret has expired, was revoked, or was rotated without an overlap, as after a leak.
     #[must_use]
     pub fn is_withdrawn(&self, principal: &Principal, clock_ms: u64) -> bool {
-        matches!(self.ended_by(principal, clock_ms), Some(Cause::Revoked | Cause::RotatedAtOnce))
+        self.ended_by(principal, clock_ms).is_some_and(|cause| cause != Cause::Rotated)
     }
 
     fn ended_by(&self, principal: &Principal, clock_ms: u64) -> Option<Cause> {
+        // An expired credential gets its tombstones only at the next change.
+        let stored = self.0.credentials.get(&principal.id);
+        if stored.is_some_and(|one| !one.is_live(clock_ms) && one.has_newest_secret(principal)) {
+            return Some(Cause::Expired);
+        }
         let has_ended = self.grants(Some(principal), clock_ms).is_none();
         self.0.tombstones.cause(principal).filter(|_| has_ended)
     }
 
-    /// As [`Access::declare`], but also for a secret that was revoked or replaced.
+    /// As [`Access::declare`], but also for a secret that has ended.
     ///
     /// # Errors
     /// [`Invalid::Argument`] if no change can do it, or if the table would refuse the change.

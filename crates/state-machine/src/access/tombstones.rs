@@ -1,4 +1,4 @@
-//! The secrets that were revoked or replaced. PART OF THE STATE'S FORMAT.
+//! The secrets that were revoked or replaced, or have expired. PART OF THE STATE'S FORMAT.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use super::{Credential, Principal};
 use crate::ClusterVersion;
 use crate::limits::TOMBSTONES;
 
-/// The hashes of secrets that were revoked or replaced, oldest first.
+/// The hashes of secrets that were revoked or replaced, or have expired, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Tombstones(Vec<(Principal, Cause)>);
 
@@ -16,11 +16,15 @@ pub(super) enum Cause {
     /// A rotation without an overlap, which is the response to a leak.
     RotatedAtOnce,
     Rotated,
+    /// From [`Tombstones::EXPIRED_SINCE`].
+    Expired,
 }
 
 impl Tombstones {
     /// The first cluster version with tombstones.
     pub const SINCE: ClusterVersion = ClusterVersion(9);
+    /// The first cluster version in which an expired credential leaves tombstones.
+    pub const EXPIRED_SINCE: ClusterVersion = ClusterVersion(11);
 
     /// Whether there are none.
     #[must_use]
@@ -50,7 +54,9 @@ impl Tombstones {
         }
         self.0.retain(|(one, _)| Some(*one) != current);
         while self.0.len() > TOMBSTONES {
-            let ordinary = self.0.iter().position(|(_, cause)| *cause == Cause::Rotated);
+            // Many short-lived credentials must not push out a leaked secret.
+            let is_ordinary = |cause| matches!(cause, Cause::Rotated | Cause::Expired);
+            let ordinary = self.0.iter().position(|(_, cause)| is_ordinary(*cause));
             self.0.remove(ordinary.unwrap_or(0));
         }
     }

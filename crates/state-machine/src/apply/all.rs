@@ -93,7 +93,7 @@ fn apply_acquire<S: Store>(
     for (name, old) in all.names.iter().zip(records) {
         (lease_until_ms, _) = grant(counters, store, (name, old.as_deref()), acquire, token)?;
     }
-    let is_manual = all.names.iter().any(|name| counters.policies.is_manual(name.scope()));
+    let is_manual = all.names.iter().any(|name| counters.is_manual(name.scope()));
     Ok(acquired(is_manual, (token, lease_until_ms), false, took_over))
 }
 

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tenure_state_machine::access::{Access, AccessChange, CredentialId, Principal};
-use tenure_state_machine::restore::{Epoch, Successor};
+use tenure_state_machine::restore::{Epoch, Hold, Holds, Successor};
 use tenure_state_machine::{
     Answer, Command, Counters, Entry, Founding, Incarnation, Invalid, MemoryStore, apply,
 };
@@ -23,6 +23,7 @@ use crate::data_dir::{LOCK, LOG, LOST_AND_FOUND, NEW_LOG, RESTORING, SNAPSHOTS, 
 use crate::disk::Disk as Files;
 use crate::open::{Disk, create_log};
 use crate::state::{Loader, Meta, Snapshots};
+use crate::survivor::NewestStamp;
 use crate::types::{LogId, Member, Membership, StoredMembership};
 
 /// How a new cluster begins.
@@ -37,14 +38,18 @@ pub struct Begin {
     pub unix_ms: u64,
     /// The largest token that is remembered outside of the cluster, or 0.
     pub token_floor: u64,
-    /// For so long the new cluster grants nothing, in milliseconds of its clock.
-    pub hold_ms: u64,
+    /// For so long the new cluster grants nothing.
+    pub hold: Hold,
     /// Random bits for the new incarnation.
     pub random: u32,
     /// Unpredictable random bits, for attempts that no caller has.
     pub secret: u128,
     /// Changes of the credentials, in this order.
     pub access: Vec<AccessChange>,
+    /// The ID of a drill. None to continue the backup's cluster.
+    pub cluster_id: Option<String>,
+    /// Reads the date of a backup from its calendar, in milliseconds since 1970.
+    pub date_of: fn(&NewestStamp) -> Option<i64>,
 }
 
 /// How a new cluster has begun.
@@ -58,8 +63,12 @@ pub struct Begun {
     pub last_token: u64,
     /// The number of records that were IN_PROGRESS, and are held now.
     pub held: u64,
+    /// How long it grants nothing.
+    pub holds: Holds,
     /// The credentials, after the changes.
     pub access: Arc<Access>,
+    /// The credentials that have expired since the backup, and were dropped.
+    pub expired: Vec<CredentialId>,
     /// What was read from the backup.
     pub backup: Summary,
 }
@@ -68,7 +77,7 @@ pub struct Begun {
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
     /// The directory is in use, or was used before.
-    #[error("{dir} is not empty: choose a new --data-dir")]
+    #[error("{dir} is not empty: move it aside, or choose a new --data-dir")]
     NotEmpty {
         /// The directory.
         dir: PathBuf,
@@ -196,7 +205,7 @@ fn fill<R: Read>(
     let old_generation = header.incarnation.map_or(1, |old| old.generation);
     let epoch = Epoch::after(&old, old_generation, begin.unix_ms, begin.token_floor);
     let Epoch { generation, last_token } = epoch.map_err(BeginError::Tokens)?;
-    let mut successor = Successor::new(old, last_token, begin.hold_ms, begin.secret);
+    let mut successor = Successor::new(old, last_token, begin.hold, begin.secret);
 
     let version = successor.counters().version;
     let mut loader = Loader::new(files, &dir.join(STATE), version).map_err(failed)?;
@@ -215,18 +224,33 @@ fn fill<R: Read>(
     meta.membership = Arc::new(alone(last, begin).map_err(failed)?);
     meta.counters = successor.counters().clone();
     change_access(&mut meta.counters, &begin.access)?;
+    let expired = drop_expired(&mut meta.counters, &backup.calendar, begin);
     meta.founding = Some(Founding { incarnation, index: last.index });
-    meta.held_until_ms = Some(successor.held_until_ms());
+    meta.held_until_ms = Some(successor.holds().until_ms());
+    meta.scope_holds = Arc::new(successor.holds().scopes());
 
     let (snapshots, _) = Snapshots::open(Arc::clone(files), dir.join(SNAPSHOTS)).map_err(failed)?;
     let scratch = snapshots.scratch().map_err(failed)?;
     loader.finish(&meta, &scratch).map_err(failed)?;
     snapshots.finish(scratch).map_err(failed)?;
-    create_log(&**files, dir, (&header.cluster_id, begin.node_id), last, version, &backup.calendar)
+    let cluster_id = begin.cluster_id.as_ref().unwrap_or(&header.cluster_id);
+    create_log(&**files, dir, (cluster_id, begin.node_id), last, version, &backup.calendar)
         .map_err(failed)?;
     let Counters { clock_ms, last_token, access, .. } = meta.counters;
-    let held = successor.held();
-    Ok(Begun { incarnation, clock_ms, last_token, held, access, backup: summary })
+    let (held, holds) = (successor.held(), successor.holds().clone());
+    Ok(Begun { incarnation, clock_ms, last_token, held, holds, access, expired, backup: summary })
+}
+
+/// Drops the credentials that have expired since the backup, if that has a date. Returns their IDs.
+fn drop_expired(counters: &mut Counters, calendar: &[u8], begin: &Begin) -> Vec<CredentialId> {
+    let clock_ms = counters.clock_ms;
+    let date = (begin.date_of)(&NewestStamp { term: None, clock_ms, calendar: calendar.to_vec() });
+    let Some(date_ms) = date.and_then(|ms| u64::try_from(ms).ok()) else { return Vec::new() };
+    let now_ms = clock_ms.saturating_add(begin.unix_ms.saturating_sub(date_ms));
+    let ids = |at_ms| BTreeSet::from_iter(counters.access.credentials(at_ms).map(|one| one.id));
+    let expired = Vec::from_iter(&ids(clock_ms) - &ids(now_ms));
+    counters.access = Arc::new(counters.access.without_expired(now_ms, counters.version));
+    expired
 }
 
 /// Changes the credentials by the rules of a running cluster.

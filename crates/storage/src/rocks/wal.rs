@@ -34,7 +34,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use super::list;
-use crate::data_dir::UNSAVED;
+use crate::data_dir::{UNSAVED, WRITTEN};
 
 mod fragment;
 #[cfg(test)]
@@ -130,7 +130,7 @@ pub(super) fn check_headers(dir: &Path) -> io::Result<()> {
 /// would open it without the last entries and votes. It writes its options after its first log file.
 ///
 /// Also fails if it has lost [`CURRENT`], because RocksDB would begin a new manifest, or if it is
-/// marked as [`UNSAVED`].
+/// marked as [`UNSAVED`], or if a log file was emptied.
 pub(super) fn check_present(dir: &Path) -> io::Result<()> {
     if dir.join(UNSAVED).try_exists()? {
         let why = format!(
@@ -147,6 +147,25 @@ pub(super) fn check_present(dir: &Path) -> io::Result<()> {
     if was_opened && !dir.join(CURRENT).try_exists()? {
         let why = format!("{} is missing", dir.join(CURRENT).display());
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    }
+    check_not_emptied(dir)
+}
+
+/// Fails if a log file that is marked as [`WRITTEN`] is empty, as logrotate leaves it. Without the mark,
+/// it looks like a file that RocksDB has only just created.
+///
+/// RocksDB never uses a number again. So a mark whose file is gone is harmless, also if a build that
+/// does not know marks has run since.
+fn check_not_emptied(dir: &Path) -> io::Result<()> {
+    for number in list(dir)?.iter().filter_map(|name| written_number(name)) {
+        let path = dir.join(log_name(number));
+        if fs::metadata(&path).is_ok_and(|file| file.len() == 0) {
+            let why = format!(
+                "{} was emptied, for example by logrotate, so the last entries and votes are lost",
+                path.display()
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
     }
     Ok(())
 }
@@ -185,6 +204,14 @@ fn log_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 fn log_number(name: &str) -> Option<u64> {
     name.strip_suffix(".log")?.parse().ok()
+}
+
+fn log_name(number: u64) -> String {
+    format!("{number:06}.log")
+}
+
+fn written_number(name: &str) -> Option<u64> {
+    name.strip_prefix(WRITTEN)?.parse().ok()
 }
 
 /// The rest of a file after its intact records.

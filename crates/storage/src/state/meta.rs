@@ -10,6 +10,7 @@ use tenure_state_machine::access::Access;
 use tenure_state_machine::codec::{self, DecodeError};
 use tenure_state_machine::placement::Placement;
 use tenure_state_machine::policy::{Policies, Steal};
+use tenure_state_machine::restore::ScopeHolds;
 use tenure_state_machine::{ClusterVersion, Command, Counters, Entry, Founding, Quotas};
 
 use crate::disk::{Batch, Database, Family};
@@ -28,9 +29,11 @@ const QUOTAS: &[u8] = b"quotas";
 const QUOTAS_USED: &[u8] = b"quotas used";
 /// The manual scopes: all the policies that cluster version 4 has.
 const MANUAL: &[u8] = b"manual";
-/// All policies, while there is a prefix. Then it counts instead of [`MANUAL`].
+/// All policies, while there is a prefix or an exception. Then it counts instead of [`MANUAL`].
 const POLICIES: &[u8] = b"policies";
 const HOLD: &[u8] = b"hold";
+/// Apply never reads it and earlier builds ignore it, so a restore of any cluster version has it.
+const SCOPE_HOLDS: &[u8] = b"scope holds";
 const PLACEMENT: &[u8] = b"placement";
 
 /// Written with every memtable.
@@ -50,6 +53,8 @@ pub(crate) struct Meta {
     /// The end of the hold of a cluster that began from a backup: see [`crate::backup`]. Only a
     /// restore sets it.
     pub(crate) held_until_ms: Option<u64>,
+    /// The scopes that are held for longer.
+    pub(crate) scope_holds: Arc<ScopeHolds>,
     /// The regions of the members, and where the leader should be.
     pub(crate) placement: Arc<Placement>,
 }
@@ -93,6 +98,7 @@ impl Meta {
             before_term: None,
             founding,
             held_until_ms,
+            scope_holds: read(db, SCOPE_HOLDS)?.unwrap_or_default(),
             placement,
         })
     }
@@ -136,9 +142,13 @@ impl Meta {
         let policies = &self.counters.policies;
         if *policies != flushed.counters.policies {
             put(batch, MANUAL, &policies.scopes(Steal::Manual))?;
-            if policies.has_prefixes() || flushed.counters.policies.has_prefixes() {
-                put(batch, POLICIES, &policies.has_prefixes().then_some(policies))?;
+            let is_plain = policies.are_only_manual_scopes();
+            if !is_plain || !flushed.counters.policies.are_only_manual_scopes() {
+                put(batch, POLICIES, &(!is_plain).then_some(policies))?;
             }
+        }
+        if self.scope_holds != flushed.scope_holds {
+            put(batch, SCOPE_HOLDS, &self.scope_holds)?;
         }
         if self.placement != flushed.placement {
             put(batch, PLACEMENT, &self.placement)?;

@@ -8,7 +8,7 @@ use std::path::Path;
 use openraft::EntryPayload;
 use openraft::storage::RaftLogStorage as _;
 use tenure_state_machine::access::{AccessChange, CredentialId, Grants, Principal};
-use tenure_state_machine::restore::{Epoch, Successor};
+use tenure_state_machine::restore::{Epoch, Hold, Successor};
 use tenure_state_machine::{
     Command, Entry, Founding, Incarnation, MemoryStore, Name, State, Store as _, snapshot,
 };
@@ -53,10 +53,12 @@ fn begin() -> Begin {
         member: Member { http: "h:7".into(), rpc: "r:7".into() },
         unix_ms: 1_797_000_000_000,
         token_floor: 0,
-        hold_ms: 60_000,
+        hold: Hold::Exactly(60_000),
         random: 5,
         secret: 9,
         access: Vec::new(),
+        cluster_id: None,
+        date_of: |_| None,
     }
 }
 
@@ -138,7 +140,7 @@ async fn a_backup_has_the_hash_of_the_state_and_its_place_in_the_log() {
 fn expected(entries: &[LogEntry]) -> (MemoryStore, Successor) {
     let old = Reference::of(entries);
     let last = Epoch::after(&old.counters, 1, begin().unix_ms, 0).unwrap().last_token;
-    let mut successor = Successor::new(old.counters, last, begin().hold_ms, begin().secret);
+    let mut successor = Successor::new(old.counters, last, begin().hold, begin().secret);
     let mut store = MemoryStore::default();
     for (name, record) in old.store.records() {
         let Ok(()) = store.replace(name, None, Some(successor.record(name, record.clone())));
@@ -168,7 +170,7 @@ async fn a_restored_node_starts_with_the_state_of_the_backup_and_a_new_incarnati
     let voters: Vec<u64> = state.membership().voter_ids().collect();
     assert_eq!((voters, state.removed_members().len()), (vec![7], 0));
     let (_, successor) = expected(&entries);
-    assert_eq!(state.held_until_ms(), Some(successor.held_until_ms()));
+    assert_eq!(state.held_until_ms(), Some(successor.holds().until_ms()));
     assert_eq!(begun.last_token, successor.counters().last_token);
     let built = node.build().await.unwrap();
     assert_eq!(state.hash(&built).unwrap().2, expected_hash(&entries));

@@ -121,7 +121,9 @@ async fn the_format_of_steal_policies_has_not_changed() {
     let policy = Command::Policy(SetPolicy { scope: "scope".to_owned(), steal: Steal::Manual });
     let disk = disk_after(vec![Command::SetVersion(ClusterVersion(4)), policy]).await;
     write_golden(&disk, "policies.txt", |key| key == b"manual" || key == 1_u64.to_be_bytes());
-    assert!(Node::open(&disk).unwrap().storage.state.policies().is_manual("scope"));
+    assert!(
+        Node::open(&disk).unwrap().storage.state.policies().is_manual("scope", ClusterVersion(4))
+    );
 }
 
 #[tokio::test]
@@ -138,7 +140,10 @@ async fn the_format_of_abandons_and_prefixes_has_not_changed() {
     .await;
     write_golden(&disk, "prefixes.txt", |key| key == b"policies" || key == 1_u64.to_be_bytes());
     let policies = Node::open(&disk).unwrap().storage.state.policies();
-    assert_eq!(["scope", "some"].map(|scope| policies.is_manual(scope)), [true, false]);
+    assert_eq!(
+        ["scope", "some"].map(|scope| policies.is_manual(scope, ClusterVersion(5))),
+        [true, false]
+    );
 }
 
 #[tokio::test]

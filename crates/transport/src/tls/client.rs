@@ -6,11 +6,12 @@ use std::{fmt, fs, io};
 
 use parking_lot::Mutex;
 use rustls::crypto::aws_lc_rs;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 use tracing::{info, warn};
 
-use super::certificate::certificates;
-use super::{TlsError, connect, roots, server_name};
+use super::certificate::{self, certificates};
+use super::{AS_NODE, TlsError, connect, roots, server_name};
 use crate::net::{Dialler, Dialling};
 use crate::tcp::Tcp;
 
@@ -54,6 +55,21 @@ impl ClientTls {
         let file = std::path::absolute(file).map_err(unreadable)?;
         let config = config(Some(&pem))?;
         Ok(Self::trusting(file.is_file().then_some(file), pem, config))
+    }
+
+    /// Shows a node's certificate to the HTTP port, which then allows everything, with or without a
+    /// leader. The certificate and its key are in PEM.
+    ///
+    /// # Errors
+    /// [`TlsError`] if they are malformed, or do not belong together.
+    pub fn as_node(&self, certificate: &[u8], key: &[u8]) -> Result<Self, TlsError> {
+        let mut config = ClientConfig::clone(&self.trust.current());
+        let (chain, key) = (certificates(certificate, "the certificate")?, certificate::key(key)?);
+        let certified = CertifiedKey::from_der(chain, key, config.crypto_provider());
+        let certified = SingleCertAndKey::from(certified.map_err(TlsError::Key)?);
+        config.client_auth_cert_resolver = Arc::new(certified);
+        config.alpn_protocols = vec![AS_NODE.to_vec(), b"http/1.1".to_vec()];
+        Ok(Self::trusting(None, Vec::new(), Arc::new(config)).over(Arc::clone(&self.net)))
     }
 
     fn trusting(file: Option<PathBuf>, pem: Vec<u8>, config: Arc<ClientConfig>) -> Self {

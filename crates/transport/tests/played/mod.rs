@@ -4,10 +4,10 @@
 
 use tenure_api::NodeAddress;
 use tenure_api::Refusal;
-use tenure_api::extension::Extension;
+use tenure_api::extension::{Detail, Extension};
 use tenure_api::frame::{Ask, ClientFrame, Decided, Reply, Request, ServerFrame};
 use tenure_api::handshake::{self, Build, Hello, MAGIC, PROTOCOLS, Welcome};
-use tenure_state_machine::{Answer, At, ClusterVersion, Command, Token, codec};
+use tenure_state_machine::{Answer, At, ClusterVersion, Command, Token};
 use tenure_transport::{Listener, Memory, ReadHalf, Socket, wire};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -35,9 +35,12 @@ pub(crate) struct Line(UnboundedSender<Option<Vec<u8>>>);
 
 impl Line {
     pub(crate) fn send(&self, frame: &ServerFrame) {
-        let body = codec::encode(frame).unwrap();
-        let mut bytes = u32::try_from(body.len()).unwrap().to_le_bytes().to_vec();
-        bytes.extend(body);
+        self.send_detailed(frame, None);
+    }
+
+    pub(crate) fn send_detailed(&self, frame: &ServerFrame, details: Option<Vec<Detail>>) {
+        let mut bytes = Vec::new();
+        wire::push_extended(&mut bytes, frame, details.as_ref()).unwrap();
         self.raw(bytes);
     }
 

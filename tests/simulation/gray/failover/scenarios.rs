@@ -39,6 +39,7 @@ pub(crate) enum Scenario {
     PauseWanWithoutTimeout,
     ResumeLan,
     ResumeWan,
+    LostRegionOfFive,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +56,7 @@ pub(super) enum Fault {
     KillWithDeafRival,
     /// The disk of the follower with the lowest ID is full, so that follower must not win.
     KillWithSickRival,
-    /// No packet passes between the leader and the others.
+    /// No packet passes between the leader, or its neighbor, and the others.
     BlackHole,
     /// A firewall resets and refuses the connections between the leader and one follower.
     Firewall,
@@ -76,6 +77,8 @@ pub(super) struct Case {
     pub(super) fault: Fault,
     pub(super) profile: Profile,
     pub(super) voters: u64,
+    /// Whether the leader's region has a second voter, so that the next leader needs all the others.
+    pub(super) has_neighbor: bool,
     /// The round trip between the followers' regions. With `lan`, all nodes are in one region.
     pub(super) apart: Duration,
     /// Whether clients send a steady load, and all links have jitter and lose 2 % of the packets.
@@ -96,6 +99,7 @@ impl Scenario {
             fault,
             profile,
             voters: 3,
+            has_neighbor: false,
             apart: ms(150),
             is_rough: false,
             silent_leader_timeout: None,
@@ -144,6 +148,9 @@ impl Scenario {
             Self::PauseWanWithoutTimeout => timeout(0, rough(case(Pause, Wan, 15_000))),
             Self::ResumeLan => at_most(2, timeout(300, case(Resume, Lan, 400))),
             Self::ResumeWan => at_most(2, timeout(1000, case(Resume, Wan, 3500))),
+            Self::LostRegionOfFive => {
+                Case { has_neighbor: true, ..five(timeout(1000, case(BlackHole, Wan, 2500))) }
+            }
         }
     }
 }

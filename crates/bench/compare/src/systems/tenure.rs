@@ -24,6 +24,7 @@ pub(crate) struct Tenure<const SECURE: bool, const NODES: u8 = 3> {
 /// The line that `tenure dev` prints once there is a leader.
 #[derive(Debug, Deserialize)]
 struct Ready {
+    leader: u64,
     nodes: Vec<Node>,
     ca: Option<PathBuf>,
     credential_file: Option<PathBuf>,
@@ -31,11 +32,19 @@ struct Ready {
 
 #[derive(Debug, Deserialize)]
 struct Node {
+    id: u64,
+    http: String,
     rpc: String,
     pid: u32,
 }
 
 impl<const SECURE: bool, const NODES: u8> Tenure<SECURE, NODES> {
+    /// The HTTP address of the first leader.
+    pub(crate) fn leader_http(&self) -> anyhow::Result<String> {
+        let leader = self.ready.nodes.iter().find(|node| node.id == self.ready.leader);
+        Ok(leader.context("the leader is not among the nodes")?.http.clone())
+    }
+
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         let endpoints: Vec<_> = self.ready.nodes.iter().map(|node| node.rpc.clone()).collect();
         let mut config = Config::new(endpoints);

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use tenure_state_machine::ClusterVersion;
 use tenure_state_machine::access::ScopePattern::{self, Exact, Prefix};
+use tenure_state_machine::policy::{Policies, Steal};
 
 use super::file::Declared;
 
@@ -35,7 +37,7 @@ impl<'a> Index<'a> {
     }
 }
 
-pub(super) fn warnings(declared: &Declared) -> BTreeSet<String> {
+pub(super) fn warnings(declared: &Declared, version: ClusterVersion) -> BTreeSet<String> {
     let Declared { quotas, policies, credentials } = declared;
     let limits = [
         ("the quota", BTreeSet::from_iter(quotas.keys())),
@@ -54,7 +56,12 @@ pub(super) fn warnings(declared: &Declared) -> BTreeSet<String> {
     let index = Index::new(uses.iter().map(|(_, scopes)| *scopes));
     let mut warnings = BTreeSet::new();
     for (owner, all) in &limits {
-        warnings.extend(all.iter().filter_map(|scopes| too_narrow(owner, scopes, all, &index)));
+        warnings.extend(all.iter().filter_map(|scopes| {
+            let covers_service = version >= Policies::SERVICES_SINCE
+                && *owner == "the policy"
+                && policies.get(*scopes) == Some(&Steal::Manual);
+            too_narrow(owner, scopes, all, &index, covers_service)
+        }));
     }
     // Many roles can have the same prefix.
     let mut split = BTreeMap::new();
@@ -75,11 +82,13 @@ fn too_narrow(
     scopes: &ScopePattern,
     siblings: &BTreeSet<&ScopePattern>,
     index: &Index<'_>,
+    covers_service: bool,
 ) -> Option<String> {
     let Exact(scope) = scopes else { return None };
     let is_covered = |rest: &str| {
         let mut starts = (0..=rest.len()).filter_map(|end| rest.get(..end));
-        starts.any(|start| siblings.contains(&Prefix(format!("{scope}{start}"))))
+        (covers_service && rest == ".")
+            || starts.any(|start| siblings.contains(&Prefix(format!("{scope}{start}"))))
     };
     let rest = index
         .after(scope)

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tenure_state_machine::ClusterVersion;
 use tenure_state_machine::access::{CredentialId, Principal, ScopePattern};
 use tenure_state_machine::limits::{CREDENTIALS, POLICIES, QUOTAS};
 use tenure_state_machine::policy::{Policies, Steal};
@@ -56,7 +57,7 @@ struct ListedQuota {
 /// The body of `GET /v1/policies`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct PolicyListing {
+pub(crate) struct PolicyListing {
     manual: Vec<String>,
     manual_prefixes: Vec<String>,
     auto: Vec<String>,
@@ -167,15 +168,13 @@ impl Plan {
         &mut self,
         declared: &BTreeMap<ScopePattern, Steal>,
         listing: PolicyListing,
+        version: ClusterVersion,
     ) {
-        let mut table = Policies::default();
-        for (scopes, steal) in in_safe_order(listing.entries()) {
-            table.set(&scopes, steal);
-        }
+        let mut table = listing.table();
         let existing = stored(&table);
         for (scopes, steal) in in_safe_order(declared.clone()) {
             let before = table.clone();
-            if !table.set(&scopes, steal) {
+            if !table.set(scopes.clone(), steal, version) {
                 return self.too_many("takeover policies", POLICIES);
             }
             let (field, text) = field_of(&scopes);
@@ -292,6 +291,14 @@ impl From<ListedQuota> for (ScopePattern, QuotaLimits) {
 }
 
 impl PolicyListing {
+    pub(crate) fn table(self) -> Policies {
+        let mut table = Policies::default();
+        for (scopes, steal) in in_safe_order(self.entries()) {
+            table.set(scopes, steal, ClusterVersion::NEWEST);
+        }
+        table
+    }
+
     fn entries(self) -> BTreeMap<ScopePattern, Steal> {
         let mut entries = BTreeMap::new();
         for (steal, scopes, prefixes) in [
@@ -316,7 +323,7 @@ fn stored(table: &Policies) -> BTreeMap<ScopePattern, Steal> {
     listing.entries()
 }
 
-/// Manual policies come first. The cluster keeps `auto` only under a manual prefix, and a scope that
+/// Manual policies come first. The cluster keeps `auto` only under a manual policy, and a scope that
 /// is manual before and after must not allow takeovers in between.
 fn in_safe_order(policies: BTreeMap<ScopePattern, Steal>) -> Vec<(ScopePattern, Steal)> {
     let mut ordered = Vec::from_iter(policies);
@@ -372,26 +379,33 @@ mod tests {
         let requests = |declared: &BTreeMap<_, _>, table: &Policies| {
             let listing = tenure_api::Response::policies(table).body;
             let mut plan = Plan::default();
-            plan.policies(declared, serde_json::from_slice(&listing).unwrap());
+            plan.policies(
+                declared,
+                serde_json::from_slice(&listing).unwrap(),
+                ClusterVersion::NEWEST,
+            );
             plan.items.into_iter().filter(|item| item.request.is_some()).collect::<Vec<_>>()
         };
         for (old, new) in (0..81).flat_map(|old| (0..81).map(move |new| (old, new))) {
             let (mut table, declared) = (Policies::default(), entries(new));
             for (scopes, steal) in in_safe_order(entries(old)) {
-                table.set(&scopes, steal);
+                table.set(scopes, steal, ClusterVersion::NEWEST);
             }
             let mut states = vec![table.clone()];
             for item in requests(&declared, &table) {
                 let scopes = patterns.iter().find(|one| one.to_string() == item.name).unwrap();
-                table.set(scopes, declared[scopes]);
+                table.set(scopes.clone(), declared[scopes], ClusterVersion::NEWEST);
                 states.push(table.clone());
             }
             assert!(requests(&declared, &table).is_empty(), "{old} to {new}");
             for (scopes, scope) in patterns.iter().zip(["x", "ax", "abx", "abc"]) {
-                let is_manual = table.is_manual(scope);
+                let is_manual = table.is_manual(scope, ClusterVersion::NEWEST);
                 assert!(declared.get(scopes).is_none_or(|it| (*it == Steal::Manual) == is_manual));
-                if is_manual && states[0].is_manual(scope) {
-                    assert!(states.iter().all(|state| state.is_manual(scope)), "{old} to {new}");
+                if is_manual && states[0].is_manual(scope, ClusterVersion::NEWEST) {
+                    assert!(
+                        states.iter().all(|state| state.is_manual(scope, ClusterVersion::NEWEST)),
+                        "{old} to {new}"
+                    );
                 }
             }
         }

@@ -19,6 +19,7 @@ use crate::admin::members::{Endpoint, Refused, Route, exit_code_of};
 use crate::common::access::Keys;
 use crate::common::http;
 use crate::common::output::{self, Format, Progress, say};
+use crate::common::shell::quoted;
 
 /// A node is left if it is silent for so long. It may first have to write a snapshot.
 const SILENCE: Duration = Duration::from_secs(120);
@@ -43,9 +44,8 @@ pub(super) async fn run(
         Err(error) => {
             say(format_args!("tenure: no backup was saved: {error:#}"));
             let code = exit_code_of(&error);
-            if !is_stale && error.is::<Refused>() && code == Code::NoLeader.row().exit {
-                say("Without a majority, use --stale to save one node's local state, under a \
-                     different file name.");
+            if error.is::<Refused>() && code == Code::NoLeader.row().exit {
+                say(without_leader(keys, endpoints));
             }
             return Ok(output::exit(code));
         }
@@ -70,6 +70,23 @@ pub(super) async fn run(
         ));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// How to get a backup from a node that has no leader.
+fn without_leader(keys: &Keys, endpoints: &[String]) -> String {
+    if keys.tls.is_none() {
+        return "Without a majority, use --stale to save one node's local state, under a different \
+                file name."
+            .to_owned();
+    }
+    format!(
+        "Without a majority, no node knows which credentials were revoked. To save one node's local \
+         state, use a node's certificate, for example on its machine:\n  tenure backup save \
+         survivor.backup --stale --endpoints {} --ca /etc/tenure/ca.crt --node-cert \
+         /etc/tenure/node.crt --node-key /etc/tenure/node.key\nWith the Helm chart, create a job \
+         from the CronJob NAME-rescue, as docs/operate/sites.md shows.",
+        quoted(endpoints.first().map_or("HOST:PORT", String::as_str))
+    )
 }
 
 /// Tells the node that has written the backup.

@@ -41,7 +41,7 @@ fn merge(status: &mut Value, leaders: &Value) -> Option<()> {
         let known = status.as_object_mut()?.entry(FULL).or_insert(Value::Array(Vec::new()));
         known.as_array_mut()?.extend_from_slice(full);
     }
-    if has_formation_finding(leaders) && !has_formation_finding(status) {
+    if formation_findings(leaders) > formation_findings(status) {
         status.as_object_mut()?.insert("health".to_owned(), leaders.get("health")?.clone());
     }
     let silence = |member: &Value| member.get("silent_ms")?.as_u64();
@@ -55,12 +55,13 @@ fn merge(status: &mut Value, leaders: &Value) -> Option<()> {
     Some(())
 }
 
-/// Whether a node reports a split, or waits for voters. A learner may lack the settings for either.
-fn has_formation_finding(status: &Value) -> bool {
+/// A node's findings of a split, or of a wait for voters. A learner may lack the settings for either.
+fn formation_findings(status: &Value) -> usize {
     let findings = status.pointer("/health/findings").and_then(Value::as_array);
-    let mut reasons = findings.into_iter().flatten().filter_map(|it| it.get("reason")?.as_str());
+    let reasons = findings.into_iter().flatten().filter_map(|it| it.get("reason")?.as_str());
     reasons
-        .any(|reason| reason.starts_with("split cluster") || reason.starts_with("the new cluster"))
+        .filter(|it| it.starts_with("split cluster") || it.starts_with("the new cluster"))
+        .count()
 }
 
 #[cfg(test)]

@@ -39,7 +39,9 @@ pub(super) fn table(
     measured: &Measurements,
 ) -> String {
     let status = &report.status;
-    let leader = status.leader.as_ref().map_or("none".to_owned(), |leader| leader.id.to_string());
+    let (responding, all) = voters(status);
+    let lack = if responding > all / 2 { "" } else { " (no majority)" };
+    let leader = status.leader.as_ref().map_or("none".to_owned(), |it| format!("{}{lack}", it.id));
     let snapshot = status.snapshot_index.map_or("none".to_owned(), |index| index.to_string());
     let facts = output::pairs([
         ("cluster", status.cluster_id.clone()),
@@ -65,7 +67,7 @@ pub(super) fn table(
     };
     for member in &status.members {
         let role = match member.role {
-            MemberRole::Leader => "leader",
+            MemberRole::Leader => &format!("leader{lack}"),
             MemberRole::Voter => "voter",
             MemberRole::Learner => "learner",
         };
@@ -234,6 +236,15 @@ mod tests {
         let mut placement = placement;
         placement.regions.remove(&2);
         assert!(regions(&report([90, 90], &placement))[2].starts_with("node 2 has no region"));
+    }
+
+    #[test]
+    fn a_leader_without_a_majority_is_marked_in_both_places() {
+        for (silent_ms, marks) in [([90, 9000], 0), ([9000, 9000], 2)] {
+            let report = report(silent_ms, &Placement::default());
+            let table = table(&report, None, &Measurements::default());
+            assert_eq!(table.matches(" (no majority)").count(), marks, "{table}");
+        }
     }
 
     #[test]

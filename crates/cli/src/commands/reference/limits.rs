@@ -79,7 +79,7 @@ fn cluster() -> String {
         "credential expiry" => "{}", time(limits::CREDENTIAL_MAX_MS);
         "rotation overlap" => "{}, with {} valid secrets at once",
             time(limits::OVERLAP_MAX_MS), limits::CREDENTIAL_SECRETS;
-        "remembered revoked or replaced secrets" => "{}", limits::TOMBSTONES;
+        "remembered revoked, replaced or expired secrets" => "{}", limits::TOMBSTONES;
         "settings, `apply`, environment, credential or PEM file" => "{}", size(tenure_api::input::FILE_BYTES);
         "region name" => "{} characters of a-z, 0-9 and -", placement::REGION_CHARS;
         "preferred regions" => "{}", placement::PREFERRED_MAX;

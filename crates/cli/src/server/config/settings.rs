@@ -46,7 +46,8 @@ settings! {
     }
     "Membership" {
         /// An initial member; repeat for each, with the same list on every node. Ignored if the
-        /// node has a log
+        /// node has a log. Unless they are open and on loopback, the nodes then wait for `tenure
+        /// cluster create`
         #[arg(value_name = "ID=HTTP,RPC", conflicts_with = "join")]
         #[serde(deserialize_with = "input::texts")]
         bootstrap: Vec<String>;
@@ -56,11 +57,10 @@ settings! {
         #[serde(deserialize_with = "list_in_file")]
         join: Option<String>;
         /// Target number of voters. Until it is reached, the leader promotes healthy learners that
-        /// also have this setting
+        /// also have this setting, and a new cluster grants no lease
         #[arg(value_name = "N")]
         voters: Option<u32>;
-        /// Grant no lease in a new cluster until it has all its --voters. Give all voters this
-        /// setting and the same --token-floor, and keep both until then
+        /// Has no effect: a new cluster always waits for its --voters
         #[arg(
             value_name = "BOOL",
             num_args = 0..=1,
@@ -69,7 +69,7 @@ settings! {
             value_parser = input::switch
         )]
         #[serde(deserialize_with = "switch_in_file")]
-        wait_for_voters: Option<bool> = false;
+        wait_for_voters: Option<bool>;
         /// RPC addresses to check for a second cluster with the same ID, while there are fewer than
         /// --voters
         #[arg(value_name = "HOST:PORT,..")]
@@ -79,8 +79,8 @@ settings! {
         #[arg(value_name = "ID")]
         cluster_id: Option<String>;
         /// With --bootstrap: issue only fencing tokens above N, the highest from an earlier
-        /// cluster. Use the same value on all initial members. A node that restarts without it
-        /// ignores --wait-for-voters
+        /// cluster. Use the same value on all voters, and keep it until the cluster has all its
+        /// --voters
         #[arg(value_name = "N")]
         token_floor: Option<u64>;
         /// Override a member's addresses after too many members moved at once; repeat for each.

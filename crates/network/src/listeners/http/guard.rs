@@ -13,6 +13,7 @@ use hyper::body::Body as _;
 use tenure_api::body::HTTP_BODY_BYTES;
 use tenure_api::gateway::UPGRADE_PATH;
 use tenure_api::{Refusal, Response, TraceParent};
+use tenure_state_machine::access::{ClusterVerb, Need};
 use tokio::time::timeout;
 
 use crate::listeners::app::App;
@@ -75,7 +76,7 @@ pub(crate) async fn guard(app: &App, request: Request, next: &Routes) -> AxumRes
     if let Some(Ok(span)) = span.map(|span| HeaderValue::try_from(span.own.to_string())) {
         response.headers_mut().insert(TRACE, span);
     }
-    let leader = match app.router.other_leader() {
+    let leader = match app.router.named_leader() {
         Some(leader) => Some(leader.http),
         None => app.time.present().map(|_| app.config.address.http.clone()),
     };
@@ -104,11 +105,14 @@ async fn log_in(app: &App, request: Request, next: &Routes) -> AxumResponse {
     };
     let is_small =
         request.body().size_hint().upper().is_some_and(|bytes| bytes <= UNAUTHENTICATED_BYTES);
-    // A large body is read only for a caller whose credential counts.
-    let checked = if is_small || login.is_authenticated() {
+    let need = cluster_need(path);
+    let may_use =
+        || login.is_authenticated() && app.router.gate.check(need.as_ref(), authority).is_ok();
+    // A large body is read only for a caller whose credential counts, and allows the route.
+    let checked = if is_small || may_use() {
         login.check()
     } else {
-        app.router.authenticate(&login).await
+        app.router.authenticate_for(&login, need).await
     };
     if let Err(refusal) = checked {
         if refusal == Refusal::Unauthenticated {
@@ -122,6 +126,15 @@ async fn log_in(app: &App, request: Request, next: &Routes) -> AxumResponse {
         login.failed();
     }
     response
+}
+
+/// The permission for a route that has a body, if it does not depend on that body.
+fn cluster_need(path: &str) -> Option<Need<'static>> {
+    Some(Need::Cluster(match path.split('/').nth(2)? {
+        "credentials" | "backup" => ClusterVerb::Admin,
+        "cluster" | "quotas" | "policies" | "purge" => ClusterVerb::Operate,
+        _ => return None,
+    }))
 }
 
 /// Reads the body of a refused request and forgets it. If the connection were closed before that,

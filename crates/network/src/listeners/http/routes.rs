@@ -26,7 +26,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path, RawQuery, Request, State};
 use axum::http::header::{ACCEPT, VARY};
 use axum::http::request::Parts;
-use axum::http::{StatusCode, Uri};
+use axum::http::{HeaderName, HeaderValue, StatusCode, Uri};
 use axum::response::Response as AxumResponse;
 use axum::routing::{get, post, put};
 use futures_util::future::OptionFuture;
@@ -35,16 +35,18 @@ use hyper::body::{Body as _, Frame};
 use percent_encoding::percent_decode_str;
 use tenure_api::body::{self, HTTP_BODY_BYTES};
 use tenure_api::erase::EraseRequest;
+use tenure_api::extension::Detail;
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::{Refusal, Response, query};
 use tenure_state_machine::access::{ClusterVerb, Need, Verb};
-use tenure_state_machine::{Attempt, ClusterVersion, Command, Name, Via};
+use tenure_state_machine::{Attempt, ClusterVersion, Command, Name};
 use tokio::time::{Instant, timeout};
 
 use crate::listeners::app::App;
 use crate::listeners::http::answers::{plain, send, send_held};
 use crate::listeners::http::hangup::Incoming;
 use crate::observe::exposition::Format;
+use crate::request::admitted::{Admitted, is_timeout};
 use crate::request::budget::{GrowingReservation, Priority, Reservations};
 use crate::request::operation::{Completes, Rules};
 use crate::request::origin::Origin;
@@ -71,15 +73,18 @@ type Shared = State<Arc<App>>;
 #[derive(Clone)]
 pub(super) struct NoPlace(pub(super) Refusal);
 
+const TIMED_OUT: HeaderName = HeaderName::from_static("x-tenure-timed-out");
+
 /// An encoded answer, and the memory that it takes until it is written.
 struct EncodedResponse {
     response: Response,
     reservations: Reservations,
+    is_timeout: bool,
 }
 
 impl From<Response> for EncodedResponse {
     fn from(response: Response) -> Self {
-        Self { response, reservations: Reservations::default() }
+        Self { response, reservations: Reservations::default(), is_timeout: false }
     }
 }
 
@@ -117,6 +122,7 @@ fn router(app: Arc<App>) -> Router {
         .route("/v1/find", get(find::by_key))
         .route("/v1/records", get(listings::of_all_scopes))
         .route("/v1/cluster", get(cluster::status))
+        .route("/v1/cluster/create", post(cluster::create))
         .route("/v1/cluster/history", get(history::of_cluster))
         .route("/v1/cluster/time", get(history::cluster_time))
         .route("/v1/cluster/members", post(cluster::add_member))
@@ -172,7 +178,11 @@ fn answer(answered: Result<impl Into<EncodedResponse>, Refusal>) -> AxumResponse
         return response;
     }
     let encoded = answered.map_or_else(|refusal| Response::refused(&refusal).into(), Into::into);
-    send_held(encoded.response, encoded.reservations)
+    let mut response = send_held(encoded.response, encoded.reservations);
+    if encoded.is_timeout {
+        response.headers_mut().insert(TIMED_OUT, HeaderValue::from_static("true"));
+    }
+    response
 }
 
 fn fresh_attempt() -> Attempt {
@@ -282,13 +292,32 @@ async fn encode(
 ) -> Result<EncodedResponse, Refusal> {
     let Answered { reply, via, reservations, .. } = answered;
     let response = app.router.encode(weight::reply(&reply), move || encode(reply.via(via))).await?;
-    Ok(EncodedResponse { response, reservations })
+    Ok(EncodedResponse { reservations, ..response.into() })
+}
+
+/// Runs a request, and encodes its reply. Its completes count even if the future is never polled.
+fn respond(
+    app: &App,
+    admitted: Admitted,
+    response: impl FnOnce(Reply, Vec<Detail>) -> Response + Send + 'static,
+) -> impl Future<Output = Result<EncodedResponse, Refusal>> {
+    let (deadline, answered) = (admitted.deadlines.answer, app.router.run(admitted));
+    async move {
+        let mut answered = match answered.await {
+            Err(refusal) if is_timeout(&refusal, deadline) => {
+                let unknown = Response::refused(&refusal).into();
+                return Ok(EncodedResponse { is_timeout: true, ..unknown });
+            }
+            answered => answered?,
+        };
+        let details = std::mem::take(&mut answered.details);
+        encode(app, answered, |reply| response(reply, details)).await
+    }
 }
 
 async fn ask(app: &App, origin: Origin, ask: Ask) -> Result<EncodedResponse, Refusal> {
-    let mut answered = app.router.ask(ask, NO_BUDGET, origin).await?;
-    let details = std::mem::take(&mut answered.details);
-    encode(app, answered, move |reply| Response::reply_with(&reply, &details)).await
+    let admitted = app.router.admit(ask, NO_BUDGET, origin)?;
+    respond(app, admitted, |reply, details| Response::reply_with(&reply, &details)).await
 }
 
 async fn command(app: &App, origin: Origin, command: Command) -> Result<EncodedResponse, Refusal> {
@@ -343,7 +372,9 @@ async fn all(State(app): Shared, uri: Uri, origin: Origin, body: Body) -> AxumRe
 async fn erase(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
         let request = EraseRequest::read(&read(&app, origin, body, Priority::Other).await?)?;
-        ask(&app, origin, Ask::Erase(request)).await
+        // Not `ask`, whose response to a timeout advises a retry.
+        let answered = app.router.ask(Ask::Erase(request), NO_BUDGET, origin).await?;
+        encode(&app, answered, |reply| Response::reply_with(&reply, &[])).await
     };
     answer(answered.await.or_else(|refusal| Ok(Response::refused_erase(&refusal).into())))
 }
@@ -385,24 +416,21 @@ async fn batch(State(app): Shared, origin: Origin, request: Request) -> AxumResp
         {
             return Err(refusal);
         }
-        let mut answered = if valid.is_empty() {
+        let response = |reply, details| Response::partial_batch(invalid, reply, details);
+        if valid.is_empty() {
             let deadline = Instant::now() + app.config.request_timeout;
             let allowed = app.router.authorize(None, origin.authority, deadline).await;
             allowed.inspect_err(|refusal| app.router.audit.denied(&origin, "batch", refusal))?;
-            let (reply, via) = (Reply::Batch(Vec::new()), Via::Local);
-            Answered { reply, details: Vec::new(), via, reservations: Reservations::default() }
-        } else {
-            let admitted = app.router.admit(Ask::Batch(valid), NO_BUDGET, origin)?;
-            let may_shrink = Completes::of(&admitted.ask) != Completes::All;
-            let hangup = OptionFuture::from(head.extensions.get().map(Incoming::ended));
-            tokio::select! {
-                biased;
-                Some(()) = hangup, if may_shrink => return Err(Refusal::OutcomeUnknown),
-                answered = app.router.run(admitted) => answered?,
-            }
-        };
-        let details = std::mem::take(&mut answered.details);
-        encode(&app, answered, |reply| Response::partial_batch(invalid, reply, details)).await
+            return Ok(response(Reply::Batch(Vec::new()), Vec::new()).into());
+        }
+        let admitted = app.router.admit(Ask::Batch(valid), NO_BUDGET, origin)?;
+        let may_shrink = Completes::of(&admitted.ask) != Completes::All;
+        let hangup = OptionFuture::from(head.extensions.get().map(Incoming::ended));
+        tokio::select! {
+            biased;
+            Some(()) = hangup, if may_shrink => Err(Refusal::OutcomeUnknown),
+            encoded = respond(&app, admitted, response) => encoded,
+        }
     };
     answer(answered.await)
 }

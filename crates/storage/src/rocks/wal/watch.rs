@@ -13,7 +13,7 @@ use rustix::fs::{AtFlags, Dir, Mode, OFlags, fsync, linkat, openat, stat, unlink
 use rustix::io::Errno;
 
 use super::fragment::{BLOCK, intact};
-use super::{CURRENT, UNSAVED, log_number};
+use super::{CURRENT, UNSAVED, WRITTEN, log_name, log_number, written_number};
 use crate::damage::NO_SPACE;
 use crate::disk::compactor::Compactor as _;
 use crate::disk::log_watch::{LogWatch, Loss, NotSaved};
@@ -84,7 +84,8 @@ impl Watch {
         let (first, sequence) = (self.first_needed()?, self.rocks.db.latest_sequence_number());
         let listing = self.list()?;
         for (found, inode) in &listing {
-            let is_ours = |number: &u64| name(*number) == *found && !self.foreign.contains(number);
+            let is_ours =
+                |number: &u64| log_name(*number) == *found && !self.foreign.contains(number);
             if let Some(number) = log_number(found).filter(is_ours) {
                 self.inodes.entry(number).or_insert(*inode);
             }
@@ -101,21 +102,45 @@ impl Watch {
             }
         }
         suspects.extend(self.inodes.iter().filter_map(|(&number, inode)| {
-            match listing.get(&name(number)) {
+            match listing.get(&log_name(number)) {
                 None => Some((number, "deleted or renamed")),
                 Some(found) => (found != inode).then_some((number, "replaced")),
             }
         }));
+        if suspects.is_empty()
+            && let Err(error) = self.mark_written(&listing, first)
+        {
+            tracing::debug!(%error, "a file of the log could not be marked as written");
+        }
         // RocksDB may have deleted a file since the beginning of this call.
         let lost = suspects.range(self.first_needed()?..).next_back();
         Ok(lost.map(|(number, how)| self.loss(*number, how)))
+    }
+
+    /// Marks the needed files that have a record, so that a start notices if one of them was emptied.
+    fn mark_written(&self, listing: &Listing, first: u64) -> io::Result<()> {
+        let dir = self.dir.fd()?;
+        for (number, head) in self.heads.iter().filter(|(_, head)| head.first_record.is_some()) {
+            let mark = format!("{WRITTEN}{number}");
+            if !listing.contains_key(&mark) {
+                // A power cut must not take the record, and leave the mark.
+                head.file.sync_data()?;
+                linkat(dir, CURRENT, dir, mark, AtFlags::empty())?;
+                fsync(dir)?;
+            }
+        }
+        let is_old = |name: &&String| written_number(name).is_some_and(|number| number < first);
+        for mark in listing.keys().filter(is_old) {
+            unlinkat(dir, mark, AtFlags::empty())?;
+        }
+        Ok(())
     }
 
     /// Whether a file has lost its first record. Only the newest file has a `sequence`, which is from
     /// before the listing in which it was the newest.
     fn has_changed(&mut self, number: u64, sequence: Option<u64>) -> bool {
         if !self.heads.contains_key(&number)
-            && let Ok(file) = self.open(&name(number))
+            && let Ok(file) = self.open(&log_name(number))
         {
             let seen_at = self.rocks.db.latest_sequence_number();
             self.heads.insert(number, Head { file, seen_at, first_record: None });
@@ -143,7 +168,7 @@ impl Watch {
     }
 
     fn loss(&self, number: u64, how: &'static str) -> Loss {
-        Loss { file: self.rocks.db.path().join(name(number)), how }
+        Loss { file: self.rocks.db.path().join(log_name(number)), how }
     }
 
     /// Fails if more than log files is gone. A flush would succeed, and save nothing.
@@ -204,10 +229,6 @@ impl Watch {
         }
         Ok(())
     }
-}
-
-fn name(number: u64) -> String {
-    format!("{number:06}.log")
 }
 
 /// The beginning of a log file. Its end proves nothing, because RocksDB trims the zeros there.

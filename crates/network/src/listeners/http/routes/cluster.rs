@@ -20,6 +20,7 @@ use super::{NO_BUDGET, Shared, allow, answer, ask, borrowed, invalid, observe, p
 use crate::listeners::app::App;
 use crate::listeners::http::answers::send;
 use crate::maintenance::scrub;
+use crate::membership::creation;
 use crate::request::budget::Priority;
 use crate::request::origin::Origin;
 
@@ -59,6 +60,7 @@ pub(super) async fn status(
         measured.health = app.board.health();
         match &mut measured.health {
             Some(health) => health.findings.extend(hold(&app)),
+            None if app.creation.is_awaited() => measured.findings.push(creation::finding()),
             None => measured.findings.extend(app.board.causes().into_iter().chain(hold(&app))),
         }
         measured.warnings = app.board.warnings();
@@ -80,12 +82,34 @@ pub(super) async fn status(
 /// The hold after a restore or a recovery, while it lasts.
 fn hold(app: &App) -> Option<Finding> {
     let present_ms = app.time.estimate_ms().unwrap_or(0).max(app.state.applied().clock_ms);
-    let seconds = app.state.held_until_ms()?.saturating_sub(present_ms).div_ceil(1000);
+    let left_ms = app.state.held_until_ms().map_or(0, |ms| ms.saturating_sub(present_ms));
+    let (place, left_ms) = if left_ms > 0 {
+        (String::new(), left_ms)
+    } else {
+        let holds = app.state.scope_holds()?;
+        let (scope, left_ms) = holds.left(present_ms).max_by_key(|(_, left_ms)| *left_ms)?;
+        (format!(" in the scope {scope:?}"), left_ms)
+    };
     let reason = format!(
-        "the cluster was restored or recovered, and grants no lease for another {seconds} s"
+        "the cluster was restored or recovered, and grants no lease{place} for another {} s",
+        left_ms.div_ceil(1000)
     );
     let advice = "wait until the hold ends; stored results are replayed meanwhile";
-    (seconds > 0).then(|| Finding::new(None, reason, advice.to_owned()))
+    Some(Finding::new(None, reason, advice.to_owned()))
+}
+
+/// Lets the first nodes begin a new cluster. This node judges the caller, because there is no leader.
+pub(super) async fn create(State(app): Shared, origin: Origin) -> AxumResponse {
+    let answered = async {
+        let allowed =
+            app.router.gate.check(Some(&Need::Cluster(ClusterVerb::Admin)), origin.authority);
+        let audit = &app.router.audit;
+        allowed.inspect_err(|refusal| audit.denied(&origin, "create_cluster", refusal))?;
+        app.creation.request(app.config.request_timeout).await?;
+        audit.note(&origin, "create_cluster", None, Ok(None));
+        Ok(Response::ok(&BTreeMap::from([("outcome", "created")])))
+    };
+    answer(answered.await)
 }
 
 pub(super) async fn add_member(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
@@ -196,17 +220,10 @@ pub(super) async fn backup(
     let will_confirm = headers.get(CONFIRM_HEADER).is_some_and(|value| value == "1");
     let started = async {
         let consistency = query::consistency(borrowed(&pairs(query.as_deref())))?;
-        let (is_stale, need) =
-            (consistency == Consistency::Stale, Need::Cluster(ClusterVerb::Admin));
-        match allow(&app, origin, "backup", need).await {
-            // A survivor goes by the credentials that it has applied, but only if no leader can say.
-            Err(Refusal::NoLeader) if is_stale => {
-                let checked = app.router.gate.check(Some(&need), origin.authority);
-                checked
-                    .inspect_err(|refusal| app.router.audit.denied(&origin, "backup", refusal))?;
-            }
-            allowed => allowed?,
-        }
+        let is_stale = consistency == Consistency::Stale;
+        // Only a leader knows that a credential is not revoked. Without one, a caller needs a node's
+        // certificate.
+        allow(&app, origin, "backup", Need::Cluster(ClusterVerb::Admin)).await?;
         let (parts, clock_ms) = app.backups.write(is_stale, will_confirm).await?;
         app.router.audit.note(&origin, "backup", is_stale.then(|| "stale".to_owned()), Ok(None));
         Ok::<_, Refusal>((parts, (will_confirm && !is_stale).then_some(clock_ms)))

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::header::{ALLOW, CONTENT_LENGTH};
-use axum::http::{Method, StatusCode};
+use axum::http::header::{ALLOW, CONNECTION, CONTENT_LENGTH};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response as AxumResponse;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
@@ -57,9 +57,14 @@ impl Routes {
     }
 
     fn with_cause(&self, mut response: AxumResponse) -> AxumResponse {
-        if response.extensions_mut().remove::<super::NoLeader>().is_some()
-            && let Some(cause) = self.app.router.no_leader_cause()
-        {
+        let has_no_leader = response.extensions_mut().remove::<super::NoLeader>().is_some();
+        let is_unknown = response.status() == StatusCode::GATEWAY_TIMEOUT;
+        let cause = has_no_leader.then(|| self.app.router.no_leader_cause()).flatten();
+        // Behind a TCP load balancer, the client's pool would use this connection for the retry.
+        if cause.is_some() || ((has_no_leader || is_unknown) && self.app.router.is_cut_off()) {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        if let Some(cause) = cause {
             *response.body_mut() = Response::refused_for(cause).body.into();
             response.headers_mut().remove(CONTENT_LENGTH);
         }

@@ -34,7 +34,7 @@ pub(super) async fn of_cluster(
         let weight = history.samples.len() * SAMPLE_BYTES;
         let reservations = reserve(&app, origin, weight)?;
         let response = app.router.encode(weight, move || Response::ok(&history)).await?;
-        Ok(EncodedResponse { response, reservations })
+        Ok(EncodedResponse { reservations, ..response.into() })
     };
     answer(answered.await)
 }
@@ -108,7 +108,10 @@ pub(super) async fn search(
         page(state)
     });
     let response = found.await.map_err(|error| internal(&error))?;
-    Ok(EncodedResponse { reservations: reserve(app, origin, response.body.len())?, response })
+    Ok(EncodedResponse {
+        reservations: reserve(app, origin, response.body.len())?,
+        ..response.into()
+    })
 }
 
 fn reserve(app: &App, origin: Origin, bytes: usize) -> Result<[MemoryReservation; 2], Refusal> {

@@ -7,7 +7,7 @@ use tenure_api::extension::Extension;
 use tenure_api::frame::Ask;
 use tenure_api::{Refusal, locks};
 
-use super::{NO_BUDGET, Shared, answer, encode, read};
+use super::{NO_BUDGET, Shared, answer, read, respond};
 use crate::listeners::app::App;
 use crate::request::budget::Priority;
 use crate::request::origin::Origin;
@@ -37,9 +37,7 @@ async fn run(
         let (ask, extension) = parse(&read(app, origin, body, priority).await?)?;
         let Some(name) = ask.name().cloned() else { unreachable!("each names one record") };
         let admitted = app.router.admit_extended(ask, Some(extension), NO_BUDGET, origin)?;
-        let mut answered = app.router.run(admitted).await?;
-        let details = std::mem::take(&mut answered.details);
-        encode(app, answered, move |reply| locks::response(&name, &reply, &details)).await
+        respond(app, admitted, move |reply, details| locks::response(&name, &reply, &details)).await
     };
     answer(answered.await)
 }

@@ -33,7 +33,7 @@ pub(super) async fn find(State(app): Shared, origin: Origin, body: Body) -> Axum
             *result = known;
         }
         let encode = move || Response::sparse_batch(results.iter().map(Option::as_ref), &[]);
-        Ok(EncodedResponse { response: app.router.encode(weight, encode).await?, reservations })
+        Ok(EncodedResponse { reservations, ..app.router.encode(weight, encode).await?.into() })
     };
     answer(answered.await)
 }

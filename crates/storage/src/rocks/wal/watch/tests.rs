@@ -247,3 +247,30 @@ fn a_renamed_directory_is_no_loss_until_it_is_deleted() {
     assert!(log.watch.find_loss().is_some());
     assert!(matches!(log.save(), Err(NotSaved::Ever(_))));
 }
+
+#[test]
+fn only_a_file_that_had_a_record_must_not_be_empty() {
+    let mut log = Log::new();
+    for _ in 0..3 {
+        log.rotate();
+        assert_eq!(log.watch.find_loss(), None);
+        assert_eq!(fs::metadata(log.newest()).unwrap().len(), 0);
+        log.after_kill().unwrap();
+        log.write(Family::Meta, "vote");
+        assert_eq!(log.watch.find_loss(), None);
+    }
+    let marks = fs::read_dir(&log.dir).unwrap().flatten().map(|it| it.file_name());
+    assert_eq!(marks.filter(|it| it.to_string_lossy().starts_with(WRITTEN)).count(), 1);
+    fs::write(log.newest(), "").unwrap();
+    assert!(log.after_kill().unwrap_err().to_string().contains("was emptied"));
+}
+
+/// As after a rollback to a build that knows no marks.
+#[test]
+fn a_mark_whose_file_has_been_flushed_since_is_harmless() {
+    let mut log = Log::new();
+    log.write(Family::Meta, "vote");
+    assert_eq!(log.watch.find_loss(), None);
+    log.rotate();
+    log.after_kill().unwrap();
+}
