@@ -4,7 +4,7 @@
 #     --node 2=node-2:7602,node-2:7702 --node 3=node-3:7603,node-3:7703
 #   TENURE_USER=0:0 podman compose up --detach
 #   export TENURE_CA=cluster/ca.crt TENURE_CREDENTIAL_FILE=cluster/admin.credential
-#   tenure cluster status
+#   tenure cluster create      # only the first time
 #
 # TENURE_USER is the owner of the folders, as a container sees it. Under rootless Podman or Docker you are
 # 0:0 there, and no root of the machine. With an engine that runs as root, write $(id -u):$(id -g).

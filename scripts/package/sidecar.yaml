@@ -12,8 +12,8 @@ spec:
     metadata:
       labels: { app: shop }
     spec:
-      # The proxy's --timeout, and five minutes to record the last responses through an outage.
-      terminationGracePeriodSeconds: 420
+      # Ten times the proxy's --timeout, and five minutes to record the last responses through an outage.
+      terminationGracePeriodSeconds: 960
       securityContext: { runAsNonRoot: true, fsGroup: 65532 }
       # A container that restarts by itself is stopped after the others. That must be the service, because
       # the proxy's drain waits for its responses.

@@ -267,7 +267,7 @@ def test_a_second_founder_grants_nothing_and_is_reported(sites: Sites) -> None:
     for region in ("eu", "us"):
         sites.reports_a_split(region)
     assert sites.pay("us", "again") == "first"
-    sites.run(f"{DISCARD_EU}deploy eu")
+    sites.run(f"rm discarded.backup\n{DISCARD_EU}deploy eu")
     assert sites.run("tenure backup inspect discarded.backup") == ""
     sites.tenure(f"cluster replace {old}")
     sites.one_voter_per_region()

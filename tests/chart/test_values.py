@@ -148,8 +148,7 @@ def test_leases_expire_in_outages_only_on_request(desk: Workstation) -> None:
 
 
 def test_voting_sites_expect_each_other_and_keep_source_addresses(desk: Workstation) -> None:
-    named = objects(desk.run(site(desk, "site.founder=true")))
-    assert settings(named)["TENURE_WAIT_FOR_VOTERS"] == "true"
+    named = objects(desk.run(site(desk, "site.founder=true,site.waitForVoters=true")))
     peers = [f"tenure-0.{it}.tenure.example.com:7701" for it in ("eu", "us", "ap")]
     assert settings(named)["TENURE_EXPECTED_PEERS"] == ",".join(peers)
     service = named["Service/tenure-0"]
@@ -158,12 +157,12 @@ def test_voting_sites_expect_each_other_and_keep_source_addresses(desk: Workstat
     assert set(service["metadata"]["annotations"]) == annotations
 
     learners = desk.run(site(desk, "site.voters=0,site.podServices.type=ClusterIP"))
-    assert not re.search("WAIT_FOR_VOTERS|EXPECTED_PEERS|externalTrafficPolicy", learners)
+    assert not re.search("EXPECTED_PEERS|externalTrafficPolicy", learners)
     # As after `--reuse-values`, which omits the defaults of newer charts.
-    absent = "site.waitForVoters=null,site.podServices.externalTrafficPolicy=null"
+    absent = "site.podServices.externalTrafficPolicy=null"
     reused = desk.run(site(desk, absent))
     assert "EXPECTED_PEERS" in reused
-    assert not re.search("WAIT_FOR_VOTERS|externalTrafficPolicy", reused)
+    assert not re.search("externalTrafficPolicy", reused)
 
 
 def test_a_drill_is_no_site(desk: Workstation) -> None:
@@ -183,7 +182,8 @@ def test_without_a_site_the_chart_renders_as_before(desk: Workstation) -> None:
         old = new.replace("./chart", "scripts/package/chart")
         # The name of a restore job is a hash of all values.
         old, new = (re.sub(r"-restore-\w{8}", "", desk.run(it)) for it in (old, new))
-        assert objects(new) == objects(old)
+        added = {"CronJob/tenure-rescue"}
+        assert {name: it for name, it in objects(new).items() if name not in added} == objects(old)
 
 
 def test_the_api_server_accepts_all_options(desk: Workstation) -> None:
@@ -212,6 +212,15 @@ def test_a_drill_shares_nothing_with_production_that_it_could_change(desk: Works
     assert "claimName: tenure-backup" in rendered
     for shared in ("name: upload", "shared", "LoadBalancer", "ServiceMonitor", "secretName: mine"):
         assert shared not in rendered
+
+
+def test_only_the_suspended_backup_job_gets_the_key_of_the_nodes(desk: Workstation) -> None:
+    named = objects(desk.run(TEMPLATE))
+    jobs = {name: it for name, it in named.items() if "Job/tenure-backup" in name}
+    assert len(jobs) == 2
+    assert "tls.key" not in str(jobs)
+    assert "secretName" not in str(jobs)
+    assert named["CronJob/tenure-rescue"]["spec"]["suspend"] is True
 
 
 def test_every_pod_has_the_conventional_values(desk: Workstation) -> None:
@@ -258,6 +267,7 @@ def test_a_new_name_gets_a_certificate_of_the_same_ca(desk: Workstation) -> None
 def test_the_api_server_accepts_the_manifests_for_kustomize(desk: Workstation) -> None:
     folder = shutil.copytree(ROOT / "scripts/package/kubernetes", desk.folder, dirs_exist_ok=True)
     commands = "\n".join(re.findall(r"(?m)^#   (.*)", (folder / "kustomization.yaml").read_text()))
+    install = "".join(commands.partition("kubectl apply -k .")[:2])
     desk.run("kubectl create -f namespace.yaml --save-config")
-    assert "statefulset.apps/tenure" in desk.run(f"{commands} --dry-run=server")
+    assert "statefulset.apps/tenure" in desk.run(f"{install} --dry-run=server")
     desk.run("kubectl create --dry-run=server -f backup.yaml")

@@ -1,6 +1,7 @@
 """The manual's procedures with the Helm chart, on a real kubelet."""
 
 import json
+import re
 import subprocess
 
 from manual import NEW, OLD, ROOT, blocks, kubernetes, version
@@ -84,6 +85,34 @@ def test_three_sites_are_one_cluster():
         for region in regions:
             only = f"TENURE_ENDPOINTS=tenure-0.{region}.tenure.example.com:7601"
             assert operator.run(f"{only} TENURE_REGION={region} {SEND} {region}").startswith("eu")
+
+
+def test_the_plain_manifests_create_a_cluster_once_and_not_after_its_loss():
+    with kubernetes() as operator:
+        unpack(operator, NEW)
+        operator.run(f"cp {operator.folder}/{NEW.name}/kubernetes/* .")
+        settings, nodes = operator.home / "kustomization.yaml", operator.home / "nodes.yaml"
+        text = settings.read_text().replace("newName: tenure", "newName: local/tenure")
+        settings.write_text(text.replace("newTag: latest", f"newTag: {version(NEW)}"))
+        one_machine = re.sub(r"      affinity:\n(        .*\n)+", "", nodes.read_text())
+        nodes.write_text(
+            one_machine.replace("500m", "100m").replace("memory: 1Gi", "memory: 256Mi")
+        )
+        commands = "\n".join(re.findall(r"(?m)^#   (.*)", text))
+        install, create = commands.split("kubectl --namespace tenure port-forward")
+        operator.run(install)
+        wait = "kubectl -n tenure logs tenure-0 | grep 'waits for `tenure cluster create`'"
+        operator.until(wait)
+        operator.run(f"trap 'kill $!' EXIT\nkubectl --namespace tenure port-forward{create}")
+        operator.profile = (
+            "export TENURE_CA=cluster/ca.crt TENURE_CREDENTIAL_FILE=cluster/admin.credential\n"
+            "export TENURE_ENDPOINTS=tenure-0.tenure-nodes.tenure.svc:7601\n"
+        )
+        operator.until(f"{SEND} sent")
+
+        operator.run("kubectl -n tenure delete statefulset,pvc,pod --all --grace-period=1")
+        operator.run("kubectl apply -k .")
+        operator.until("tenure cluster health | grep 'restore a backup'")
 
 
 def a_failed_backup_keeps_its_log(operator):

@@ -28,9 +28,12 @@ def install(operator, packages, hosts):
 
 def deploy(operator, packages):
     install(operator, packages, FIRST_SITE)
-    start, check = blocks("deploy.md", "A secured cluster")
+    start, create, check = blocks("deploy.md", "A secured cluster")
     operator.run(start)
-    operator.profile = "".join(check.splitlines(keepends=True)[:2])
+    operator.profile = "".join(create.splitlines(keepends=True)[:2])
+    # The nodes of the last release create their cluster by themselves.
+    if packages == NEW:
+        operator.run(create)
     operator.until("tenure cluster health --strict")
     operator.run(check.replace("order-1", "order-0"))
     operator.run(f"{SEND} sent")
@@ -100,6 +103,7 @@ def await_payments(paid):
 
 def rehearse(operator):
     operator.run(*blocks("standby.md", "Rehearse"))
+    operator.run("cp standby.backup tenure.backup")
     [drill] = blocks("backup.md", "Restore drill")
     assert "complete" in operator.run(f"trap 'kill $!' EXIT\n{drill}")
     operator.run("tenure cluster health")

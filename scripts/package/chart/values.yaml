@@ -44,11 +44,10 @@ site:
   # RPC addresses of pods at other sites. All sites may have the same list.
   join: []
   # The voters of the whole cluster, which is the sum of the voting sites' replicas. 0 for a site of learners.
+  # A new cluster grants no lease until it has them all, so a second founder's cluster runs no action.
   voters: 0
   # Lets this site start a new cluster if no address in `join` responds. At one site, for the first install only.
   founder: false
-  # A new cluster grants no lease until it has all `voters`, so a second founder's cluster runs no action.
-  waitForVoters: false
   # A Service for each pod, named as the pod. Omit it where pods are routable.
   podServices:
     # LoadBalancer, or ClusterIP where Services are routable.
@@ -186,8 +185,8 @@ backup:
     # It needs /bin/sh.
     image: rclone/rclone:1.73.3
 
-# Makes this release a restore drill, which only reads the backups. It gets its own CA, and ignores `tls`,
-# `site`, `service`, `loadBalancer`, `apply` and `monitoring`.
+# Makes this release a restore drill, which only reads the backups. It gets its own CA and cluster ID, and
+# ignores `tls`, `site`, `service`, `loadBalancer`, `apply` and `monitoring`.
 drill: false
 
 restore:

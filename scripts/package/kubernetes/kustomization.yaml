@@ -7,6 +7,11 @@
 #     --node 2=tenure-1.$host:7601,tenure-1.$host:7701 \
 #     --node 3=tenure-2.$host:7601,tenure-2.$host:7701
 #   kubectl apply -k .
+#
+# The pods are not ready until you create the cluster. Do that once, when they are running:
+#
+#   kubectl --namespace tenure port-forward pod/tenure-0 7601 &
+#   tenure cluster create --ca cluster/ca.crt --credential-file cluster/admin.credential
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: tenure

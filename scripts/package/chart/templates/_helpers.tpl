@@ -3,8 +3,13 @@
 {{ .Release.Name }}{{ if not (contains "tenure" .Release.Name) }}-tenure{{ end }}
 {{- end }}
 
-{{- define "tenure.clusterId" -}}
+{{/* The ID of the cluster whose backups this release reads. */}}
+{{- define "tenure.sourceId" -}}
 {{ .Values.clusterId | default (printf "%s.%s" (include "tenure.name" .) .Release.Namespace) }}
+{{- end }}
+
+{{- define "tenure.clusterId" -}}
+{{ include "tenure.sourceId" . }}{{ if .Values.drill }}-drill{{ end }}
 {{- end }}
 
 {{- define "tenure.serviceHost" -}}

@@ -1,5 +1,5 @@
 {{- include "tenure.isolateDrill" . }}
-{{- /* Takes the root context, with `isFirst` for the job that precedes a bootstrap. */}}
+{{- /* Takes the root context, with `isFirst` for the job that precedes a bootstrap, or with `isSurvivor`. */}}
 {{- define "tenure.backupPod" -}}
 {{- $hasBucket := (.Values.backup.rclone).remote -}}
 # Kubernetes deletes a pod that it restarts in place, or that is running at its job's deadline, and the log with it.
@@ -25,18 +25,32 @@ initContainers:
       {{- if $hasBucket }}
       - --bucket=/bucket
       {{- end }}
+      {{- if .isSurvivor }}
+      - "--"
+      - --node-cert=/etc/tenure-node/tls.crt
+      - --node-key=/etc/tenure-node/tls.key
+      {{- end }}
     env:
       {{- include "tenure.accessVariables" . | nindent 6 }}
       - {{ include "tenure.founderVariable" . | indent 8 | trim }}
     volumeMounts:
       - { name: backup, mountPath: /backup }
       - { name: access, mountPath: /etc/tenure, readOnly: true }
+      {{- if .isSurvivor }}
+      - { name: node, mountPath: /etc/tenure-node, readOnly: true }
+      {{- end }}
       {{- if $hasBucket }}
       - { name: bucket, mountPath: /bucket }
       {{- end }}
 volumes:
   {{- include "tenure.backupVolumes" . | nindent 2 }}
   - {{ include "tenure.accessVolume" . | indent 4 | trim }}
+  {{- if .isSurvivor }}
+  - name: node
+    secret:
+      secretName: {{ include "tenure.tlsSecret" . }}
+      defaultMode: 288 # 0440
+  {{- end }}
 {{- end }}
 
 {{- define "tenure.backupJob" -}}
@@ -72,6 +86,19 @@ spec:
   jobTemplate:
     spec:
       {{- include "tenure.backupJob" . | nindent 6 }}
+---
+# Never scheduled. A job from it backs up the node in SURVIVOR. Without a leader, that needs the nodes' certificate.
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ include "tenure.name" . }}-rescue
+  {{- include "tenure.metadata" (list . "backup") | nindent 2 }}
+spec:
+  schedule: "@yearly"
+  suspend: true
+  jobTemplate:
+    spec:
+      {{- include "tenure.backupJob" (set (omit . "isSurvivor") "isSurvivor" true) | nindent 6 }}
 {{- /* `lookup` only saves a backup that is not needed. Without it, each change of the job takes one. */}}
 {{- $phase := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "tenure.backupClaim" .) | dig "status" "phase" "" }}
 {{- $founder := lookup "v1" "ConfigMap" .Release.Namespace (print (include "tenure.name" .) "-state") | dig "data" "founder" "undecided" }}

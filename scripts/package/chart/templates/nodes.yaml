@@ -27,7 +27,6 @@
 {{- if (.Values.site).voters }}
 {{- /* The founder ignores `join`, so only this lets it find a second founder's cluster. */}}
 {{- $_ := set $settings "expected_peers" (include "tenure.siteJoin" .) }}
-{{- if .Values.site.waitForVoters }}{{ $_ := set $settings "wait_for_voters" true }}{{ end }}
 {{- end }}
 {{- range $key, $value := .Values.settings }}
 {{- $key = $key | replace "-" "_" | lower }}

@@ -33,7 +33,10 @@ containers:
       - --id=1
       - --http={{ $host }}:7601
       - --rpc={{ $host }}:7701
-      - --cluster-id={{ include "tenure.clusterId" . }}
+      - --cluster-id={{ include "tenure.sourceId" . }}
+      {{- if .Values.drill }}
+      - --drill={{ include "tenure.clusterId" . }}
+      {{- end }}
       - --admin-credential-file=/etc/tenure/credential
       - --admin-secret={{ $name }}-admin
       - --old-cluster-stopped

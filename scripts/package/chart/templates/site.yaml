@@ -5,7 +5,7 @@
 {{- $services := $site.podServices | default dict }}
 
 {{- if not $site.domain }}
-{{- if or $join $site.voters $site.founder $site.waitForVoters $services.type $site.networkPeers }}
+{{- if or $join $site.voters $site.founder $services.type $site.networkPeers }}
 {{- fail "site needs site.domain: without it, this release would be an independent cluster" }}
 {{- end }}
 {{- else }}
