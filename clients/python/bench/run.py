@@ -4,6 +4,7 @@ Half of the messages are duplicates, and the action is empty. Redis is one serve
 write, with one Lua script to acquire and one to complete. Tenure is three nodes of ``tenure dev``.
 Each row is the median of interleaved rounds, each in a new process with new keys. A last line
 has the CPU time of one heartbeat, while a process holds as many leases as a run has messages.
+A second table has results of every size: see results.py.
 
 It needs ``tenure`` ($TENURE_BIN or the PATH), ``redis-server``, and requirements.txt.
 """
@@ -34,6 +35,8 @@ import redis.utils
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "src"))
 sys.path.append(str(Path(__file__).parents[1] / "tests"))
+import results
+
 import tenure
 from cluster import Cluster
 from tenure.testing import find_binary
@@ -211,32 +214,24 @@ def running(command: list[str], **how: Any) -> Iterator[subprocess.Popen[bytes]]
 
 
 @contextlib.contextmanager
-def servers(nodes: int) -> Iterator[tuple[str, int]]:
-    """Starts both stores on the same disk. Yields Tenure's endpoints and Redis's port."""
+def redis_server(folder: str) -> Iterator[int]:
+    """Yields the server's port."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
-    with contextlib.ExitStack() as stack:
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="tenure-bench-"))
-        settings = {"port": port, "bind": "127.0.0.1", "dir": folder, "save": ""}
-        settings |= {"appendonly": "yes", "appendfsync": "always"}
-        flags = [word for name, value in settings.items() for word in (f"--{name}", str(value))]
-        server = stack.enter_context(running(["redis-server", *flags], stdout=subprocess.PIPE))
+    settings = {"port": port, "bind": "127.0.0.1", "dir": folder, "save": ""}
+    settings |= {"appendonly": "yes", "appendfsync": "always"}
+    flags = [word for name, value in settings.items() for word in (f"--{name}", str(value))]
+    with running(["redis-server", *flags], stdout=subprocess.PIPE) as server:
         assert server.stdout is not None
         if not any(b"Ready to accept connections" in line for line in server.stdout):
             sys.exit("redis-server did not start")
-        cluster = stack.enter_context(Cluster(find_binary(), Path(folder), f"--nodes={nodes}"))
-        yield ",".join(cluster.endpoints), port
+        yield port
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--messages", type=int, default=10_000)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--nodes", type=int, default=3)
-    given = parser.parse_args()
+def report_throughput(endpoints: str, folder: str, many: int, rounds: int) -> None:
     if not redis.utils.HIREDIS_AVAILABLE or shutil.which("redis-server") is None:
         sys.exit("it needs the package hiredis, and redis-server on the PATH")
-    many, few = given.messages, given.messages // 10
+    few = many // 10
     rows = [
         (Job("asyncio", "once", 256, many), Job("asyncio", "redis", 256, many)),
         (Job("asyncio", "once_many", 1, many), Job("asyncio", "redis", 256, many)),
@@ -246,11 +241,11 @@ def main() -> None:
         (Job("threads", "once", 1, few), Job("threads", "redis", 1, few)),
     ]
     runs: dict[Job, list[Measured]] = {job: [] for row in rows for job in row}
-    with servers(given.nodes) as stores:
-        for job in list(runs) * given.rounds:
+    with redis_server(folder) as port:
+        for job in list(runs) * rounds:
             with multiprocessing.get_context("fork").Pool(1) as process:
-                runs[job].append(process.apply(measure, (job, *stores)))
-        beat_us, lost = measure_heartbeat(stores[0], many)
+                runs[job].append(process.apply(measure, (job, endpoints, port)))
+        beat_us, lost = measure_heartbeat(endpoints, many)
     print("| Python | Tenure, messages/s | client CPU for each | Redis | its client CPU | ratio |")
     print("|---|---|---|---|---|---|")
     for job, beside in rows:
@@ -262,6 +257,29 @@ def main() -> None:
     print(
         f"\nA heartbeat takes {beat_us:.0f} us of CPU. Of {many} leases of 5 s, {lost} were lost."
     )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--messages", type=int, default=10_000)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--only", choices=["throughput", "results"])
+    parser.add_argument("--kinds", default="rows,text,bytes", help="of results; or nested")
+    given = parser.parse_args()
+    kinds = given.kinds.split(",")
+    if not results.KINDS.keys() >= set(kinds):
+        parser.error(f"the kinds are {', '.join(results.KINDS)}")
+    with (
+        tempfile.TemporaryDirectory(prefix="tenure-bench-") as folder,
+        Cluster(find_binary(), Path(folder), f"--nodes={given.nodes}") as cluster,
+    ):
+        endpoints = ",".join(cluster.endpoints)
+        if given.only != "results":
+            report_throughput(endpoints, folder, given.messages, given.rounds)
+            print()
+        if given.only != "throughput":
+            results.report(endpoints, cluster.nodes[cluster.ready["leader"]]["http"], kinds)
 
 
 if __name__ == "__main__":

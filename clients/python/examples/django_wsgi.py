@@ -40,7 +40,7 @@ def request_of(environ: Environ) -> WSGIRequest:
 def warn_once() -> None:
     logging.getLogger("tenure").warning(
         "an authenticator or exception handler needs an attribute that MIDDLEWARE sets, so requests"
-        " with an Authorization header may not be deduplicated: use tenure.django.middleware",
+        " with a key and an Authorization header get 401: use tenure.django.middleware",
         exc_info=True,
     )
 
@@ -85,6 +85,7 @@ def with_cors(app: App) -> App:
 
 
 # As in any wsgi.py, DJANGO_SETTINGS_MODULE must be set by now.
+settings.MIDDLEWARE = [*settings.MIDDLEWARE, "tenure.django.responses.ReportErrors"]
 site = get_wsgi_application()
 options = Options(
     optional=True, allow_anonymous=True, exclude=["/admin/*", "/accounts/*", "/api/token/*"]

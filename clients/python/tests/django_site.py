@@ -25,6 +25,7 @@ TENURE = {
     "principal": "tenure.django.principals.drf_user",
     "allow_anonymous": True,
     "exclude": ["/login"],
+    "receipt_exclude": ["/plain/*"],
     "request_limit": 4 << 20,
     "fallback": {"timeout": 20},
 }
@@ -59,7 +60,7 @@ from django.contrib.auth.models import Group, User
 from django.core.exceptions import PermissionDenied
 from django.core.files.uploadedfile import SimpleUploadedFile
 from django.db import connection, connections, transaction
-from django.http import HttpResponse, JsonResponse
+from django.http import HttpResponse, JsonResponse, StreamingHttpResponse
 from django.test import Client, TestCase, TransactionTestCase, override_settings
 from django.test.runner import DiscoverRunner
 from django.urls import path
@@ -68,7 +69,9 @@ from rest_framework.decorators import api_view, permission_classes
 from rest_framework.permissions import IsAuthenticated
 from rest_framework.response import Response
 
-from tenure import current_lease
+from tenure import RecordInProgress, current_lease
+from tenure.django.models import Receipt
+from tenure.idempotency import scope_of
 from tenure.testing import ClusterTestCase
 
 KEY = {"idempotency-key": "k"}
@@ -142,10 +145,55 @@ def private(request: Any) -> Any:
     return Response(save(request), 201)
 
 
+def plain(request: Any, status: int) -> Any:
+    lease = current_lease()
+    assert lease is not None
+    seen = {"atomic": connection.in_atomic_block, "again": lease.acquired.took_over is not None}
+    name = lease.transaction(connection, lambda _: save(request)["name"], join=False)
+    if "stream" in request.GET:
+        return StreamingHttpResponse(str(status // int(it)) for it in request.GET["stream"])
+    return JsonResponse({**seen, "name": name}, status=status)
+
+
 urlpatterns = [path(view.__name__, view) for view in (form, denied, task)]
 urlpatterns += [path("public", public), path("private", private), path("login", form)]
+urlpatterns += [path("plain/<int:status>", plain)]
 urlpatterns += [path("protected", csrf_protect(form))]
 urlpatterns += [path("body", lambda request: HttpResponse(len(request.body)))]
+
+
+class WithoutRequestReceipt(ClusterTestCase, TransactionTestCase):
+    def setUp(self) -> None:
+        self.client.force_login(User.objects.create(pk=1, username="ada"))
+
+    def test_a_view_runs_in_no_transaction_and_is_replayed(self) -> None:
+        first, replay = (self.client.post("/plain/201", headers=KEY) for _ in range(2))
+        assert first.json() == replay.json() == {"atomic": False, "again": False, "name": "0"}
+        assert (replay.status_code, replay["idempotent-replayed"]) == (201, "true")
+        assert list(Receipt.objects.values_list("step", flat=True)) == [""]
+
+    def test_an_error_keeps_the_views_receipt_and_leaves_a_trace(self) -> None:
+        self.client.post("/plain/503", headers=KEY)
+        with self.tenure_cluster.client() as client:
+            record = client.get(scope_of("site", 1), "k")
+        assert isinstance(record, RecordInProgress)
+        assert record.holder.endswith(" | POST /plain/<int:status>")
+        retry = self.client.post("/plain/503", headers=KEY)
+        assert retry.json() == {"atomic": False, "again": True, "name": "0"}
+
+    def test_only_a_whole_stream_is_stored(self) -> None:
+        for _ in range(2):
+            broken = self.client.post("/plain/200?stream=10", headers={"idempotency-key": "b"})
+            assert broken.json()["code"] == "response_broken"
+            assert "idempotent-replayed" not in broken
+        first, replay = (self.client.post("/plain/200?stream=12", headers=KEY) for _ in range(2))
+        assert first.getvalue() == replay.content == b"200100"
+
+    def test_a_refusal_of_the_csrf_check_is_not_stored(self) -> None:
+        browser = Client(enforce_csrf_checks=True)
+        browser.cookies = self.client.cookies
+        assert browser.post("/plain/201", headers=KEY).status_code == 403
+        assert self.client.post("/plain/201", headers=KEY).status_code == 201
 
 
 class Site(ClusterTestCase, TestCase):

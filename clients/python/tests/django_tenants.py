@@ -50,14 +50,15 @@ class TenantTests(ClusterTestCase, TransactionTestCase):
         ada, bob = (f"Token {Token.objects.create(user=it).key}" for it in (self.ada, self.bob))
         with self.assertLogs("tenure") as logged:
             sent = [self.post(), self.post(), *(self.post(authorization=it) for it in (ada, bob))]
-        assert [it.status_code for it in sent] == [201] * 4
-        assert (sent[0].text == sent[1].text, len({it.text for it in sent})) == (True, 3)
+        assert [it.status_code for it in sent] == [201, 201, 401, 401]
+        assert sent[0].text == sent[1].text
         assert sum("use tenure.django.middleware" in it for it in logged.output) == 1
 
     @mock.patch.object(site.Orders, "get_exception_handler", mock.Mock(return_value=tenants_error))
     def test_an_exception_handler(self) -> None:
-        for response in (self.post(), self.post(authorization="Token wrong")):
-            assert (response.status_code, response.json) == (401, "acme")
+        response = self.post()
+        assert (response.status_code, response.json) == (401, "acme")
+        assert self.post(authorization="Token wrong").json["code"] == "unauthenticated"
 
 
 if __name__ == "__main__":

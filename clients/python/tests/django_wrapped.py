@@ -18,10 +18,16 @@ settings.configure(
     ALLOWED_HOSTS=["site"],
     ROOT_URLCONF=__name__,
     LOGGING_CONFIG=None,
-    MIDDLEWARE=["django.middleware.gzip.GZipMiddleware", CSRF, f"{__name__}.log_in"],
+    MIDDLEWARE=[
+        "django.middleware.gzip.GZipMiddleware",
+        CSRF,
+        f"{__name__}.log_in",
+        "tenure.django.responses.ReportErrors",
+    ],
     REST_FRAMEWORK={
         "DEFAULT_AUTHENTICATION_CLASSES": ["rest_framework.authentication.SessionAuthentication"],
         "UNAUTHENTICATED_USER": None,
+        "EXCEPTION_HANDLER": f"{__name__}.render_error",
     },
 )
 django.setup()
@@ -29,15 +35,17 @@ django.setup()
 from django.core.exceptions import PermissionDenied
 from django.core.handlers.asgi import ASGIHandler
 from django.core.handlers.wsgi import WSGIHandler
-from django.http import HttpResponse
+from django.http import Http404, HttpResponse
 from django.test import RequestFactory
 from django.urls import path
 from django.views.decorators.csrf import csrf_exempt, csrf_protect
 from rest_framework.decorators import api_view
+from rest_framework.exceptions import APIException
 from rest_framework.response import Response
+from rest_framework.views import exception_handler
 from sqlalchemy import StaticPool, create_engine, text
 
-from tenure import AsyncClient, Client, asgi, current_lease, receipts, wsgi
+from tenure import AlreadyInProgress, AsyncClient, Client, asgi, current_lease, receipts, wsgi
 
 TOKEN = "a" * 32
 runs: list[bool] = []
@@ -80,6 +88,40 @@ def api(request: Any) -> Any:
     return Response(status=201)
 
 
+class Accepted(APIException):
+    status_code = 202
+
+
+def failing(request: Any) -> Any:
+    act()
+    raise Http404 if "missing" in request.GET else ValueError
+
+
+@api_view(["POST"])
+def failing_api(request: Any) -> Any:
+    act()
+    if "holder" in request.GET:
+        with Client() as client:
+            client.acquire("stock", key := uuid.uuid4())
+            client.once("stock", key, str)
+    raise Accepted if "accepted" in request.GET else ValueError
+
+
+def handler500(_: Any) -> Any:
+    return HttpResponse("sorry")
+
+
+def handler404(_: Any, exception: Exception) -> Any:
+    return HttpResponse("sorry")
+
+
+def render_error(error: Exception, _: Any) -> Any:
+    if isinstance(error, APIException):
+        return exception_handler(error, {})
+    is_held = isinstance(error, AlreadyInProgress)
+    return Response(status=400 if is_held else 200)
+
+
 @csrf_exempt
 def probing(request: Any) -> Any:
     """Acts, and then responds with its own 403 because a check of its own has failed."""
@@ -89,6 +131,7 @@ def probing(request: Any) -> Any:
 
 
 urlpatterns = [path(view.__name__, view) for view in (form, async_form, probing)]
+urlpatterns += [path("failing", failing), path("api/failing", failing_api)]
 urlpatterns += [path("api", api), path("decorated", csrf_exempt(csrf_protect(form)))]
 
 
@@ -136,6 +179,21 @@ class Wsgi(unittest.TestCase):
             with self.subTest(route):
                 statuses = self.post(route, TOKEN, TOKEN)
                 assert (statuses, runs) == ([403, 403], [False]), (statuses, runs)
+
+    def test_a_rendered_error_is_not_stored(self) -> None:
+        for route, status in (
+            ("/failing", 200),
+            ("/failing?missing", 200),
+            ("/api/failing", 200),
+            ("/api/failing?holder", 400),
+        ):
+            with self.subTest(route):
+                statuses = self.post(route, TOKEN, TOKEN)
+                assert (statuses, runs) == ([status] * 2, [False, True]), (statuses, runs)
+
+    def test_an_exception_with_a_success_status_is_stored(self) -> None:
+        statuses = self.post("/api/failing?accepted", TOKEN, TOKEN)
+        assert (statuses, runs) == ([202, 202], [False]), (statuses, runs)
 
 
 class Asgi(Wsgi):

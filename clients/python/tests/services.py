@@ -24,7 +24,7 @@ from werkzeug.serving import make_server
 
 from cluster import PATIENCE
 from tenure import AsyncClient, Client, asgi, wsgi
-from tenure.idempotency import Options
+from tenure.idempotency import ANONYMOUS, Options, Principal
 
 METHODS = ["POST", "PUT", "PATCH"]
 
@@ -97,10 +97,14 @@ WSGI: dict[str, Callable[[Handler], Any]] = {
 }
 
 
+def principal(account: str | None) -> Principal:
+    return ANONYMOUS if account == "anonymous" else account
+
+
 @contextlib.contextmanager
 def serve_asgi(app: Any, client: AsyncClient, name: str, options: Options) -> Iterator[Service]:
-    async def account(scope: asgi.Scope) -> str | None:
-        return fastapi.Request(scope).headers.get("x-account")
+    async def account(scope: asgi.Scope) -> Principal:
+        return principal(fastapi.Request(scope).headers.get("x-account"))
 
     if isinstance(app, fastapi.FastAPI):
         app.add_middleware(asgi.Idempotency, client, name, account, options)
@@ -125,7 +129,9 @@ def serve_asgi(app: Any, client: AsyncClient, name: str, options: Options) -> It
 
 @contextlib.contextmanager
 def serve_wsgi(app: Any, client: Client, name: str, options: Options) -> Iterator[Service]:
-    app = wsgi.Idempotency(app, client, name, lambda head: head.get("HTTP_X_ACCOUNT"), options)
+    app = wsgi.Idempotency(
+        app, client, name, lambda it: principal(it.get("HTTP_X_ACCOUNT")), options
+    )
     with client, make_server("127.0.0.1", 0, app, threaded=True) as server:
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         try:
@@ -156,16 +162,18 @@ class Service:
         body: str = "500",
         chunked: bool = False,
         headers: Sequence[tuple[str, str]] = (),
+        anonymous: bool = False,
     ) -> http.client.HTTPConnection:
         """Sends a request. By default it is always the same one, with the same key."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
-        connection.putrequest(method, path, skip_accept_encoding=True)
+        has_host = any(name == "host" for name, _ in headers)
+        connection.putrequest(method, path, skip_host=has_host, skip_accept_encoding=True)
         for name, value in headers:
             connection.putheader(name, value)
         for key in keys:
             connection.putheader("Idempotency-Key", key)
-        if account is not None:
-            connection.putheader("X-Account", account)
+        if account is not None or anonymous:
+            connection.putheader("X-Account", "anonymous" if anonymous else str(account))
         if chunked:
             connection.putheader("Transfer-Encoding", "chunked")
         else:

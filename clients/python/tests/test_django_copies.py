@@ -19,7 +19,7 @@ from django.urls import path
 import services  # noqa: F401 - it configures Django
 from scripted import Node
 from tenure import asgi, wsgi
-from tenure.django import csrf
+from tenure._internal.idempotency import reports
 from test_request_task import post
 
 
@@ -40,7 +40,7 @@ def _site() -> Iterator[None]:
 
 
 def test_wsgi() -> None:
-    before = set(csrf._listeners)
+    before = set(reports._holdings)
     with Node().client() as client:
         site = werkzeug.test.Client(wsgi.Idempotency(get_wsgi_application(), client, "s", id))
         for key in "abc":
@@ -48,7 +48,7 @@ def test_wsgi() -> None:
             assert response.status_code == 201
     # Only the thread's last lease is still referenced.
     gc.collect()
-    assert len(csrf._listeners.keys() - before) <= 1
+    assert len(set(reports._holdings) - before) <= 1
 
 
 @pytest.mark.anyio

@@ -47,8 +47,8 @@ def run(cluster: Cluster, *arguments: str) -> str:
     return ran.stderr
 
 
-def test_a_wrapper_stores_every_403_except_a_csrf_refusal(cluster: Cluster) -> None:
-    assert "Ran 8 tests" in run(cluster, str(Path(__file__).with_name("django_wrapped.py")))
+def test_a_wrapper_stores_only_a_views_own_response(cluster: Cluster) -> None:
+    assert "Ran 14 tests" in run(cluster, str(Path(__file__).with_name("django_wrapped.py")))
 
 
 def test_a_wrapper_does_not_import_django(cluster: Cluster) -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import itertools
 import json
+from operator import attrgetter
 from typing import Any
 
 import pytest
 
 from conftest import PACKAGE
 from scripted import ACQUIRED, NOT_FINALIZED, Node, respond
-from tenure import Acquire, Acquired
+from tenure import Acquire, Acquired, Held, current_lease
 from tenure._internal.lease import joining
 from tenure._internal.lease.ending import NEVER_MS, Cause
 from tenure._internal.lease.hold import Holding
@@ -46,6 +47,8 @@ def sent_at_the_end(case: dict[str, Any]) -> list[str]:
             holding.use_as_lock(3600)
         if case["receipt"]:
             joining.open_ledger(holding).succeed("", is_pending=False)
+        if case["asked"]:
+            assert Held(holding).may_have_run == (case["grant"] != "fresh")
         if case["kept"]:
             holding.keep()
         if case["lease"] == "past_max_hold":
@@ -76,3 +79,14 @@ def test_a_refused_abandon_is_logged_and_leaves_the_error_of_the_action(
     assert [(it.levelname, "finalize it" in it.message) for it in caplog.records] == [
         ("WARNING", True)
     ]
+
+
+@pytest.mark.parametrize(
+    ("look", "path"),
+    [(attrgetter("took_over"), "/v1/abandon"), (repr, "/v1/release"), (vars, "/v1/release")],
+)
+def test_only_an_action_that_asks_leaves_a_trace(look: Any, path: str) -> None:
+    node = Node()
+    with node.client() as client, pytest.raises(ZeroDivisionError):
+        client.once("s", "k", lambda: (look(current_lease()), 1 / 0))
+    assert node.sends[-1].path == path

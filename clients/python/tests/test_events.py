@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from scripted import ACQUIRED, IN_PROGRESS, REPLAY, UNSENT, Node, followers, respond
-from tenure import AlreadyInProgress, Event, NotRecorded
+from tenure import AlreadyInProgress, Event, LeaseLost, NotRecorded
 from tenure._internal.lease import heartbeat
 
 if TYPE_CHECKING:
@@ -68,16 +69,17 @@ def test_a_lost_lease_is_counted_and_an_ended_one_is_not() -> None:
         async with client.lease("completed", "k", lease=0.05) as held:
             await held.complete()
             held._holding.time.deadline = 0
-        async with client.lease("lost", "k", lease=0.05) as held:
-            node.answers["/v1/extend"] = lambda: UNSENT
-            await held.lost.wait()
+        with contextlib.suppress(LeaseLost):
+            async with client.lease("lost", "k", lease=0.05) as held:
+                node.answers["/v1/extend"] = lambda: UNSENT
+                await held.lost.wait()
 
     asyncio.run(run())
     node = Node()
     client = node.client(observer=threads)
     with client.lease("ended", "k"):
         pass
-    with client.lease("lost", "k", lease=0.05) as held:
+    with contextlib.suppress(LeaseLost), client.lease("lost", "k", lease=0.05) as held:
         node.answers["/v1/extend"] = lambda: UNSENT
         assert held.lost.wait(5)
     lost = Event("lost", "lost")

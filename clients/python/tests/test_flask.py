@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import itertools
 import re
@@ -142,3 +143,50 @@ def test_the_manuals_guest_checkout(client: Client, key: str) -> None:
     forged = browser(app, None)
     forged.set_cookie("session", "eyJjYXJ0IjoxfQ")
     assert forged.post("/checkout", headers=KEY).json == [7, None, [], False]
+
+
+def copying(inner: Any) -> Any:
+    """As Flask-SocketIO does."""
+    return lambda environ, start: inner(environ.copy(), start)
+
+
+def generating(inner: Any) -> Any:
+    def app(environ: Any, start: Any) -> Any:
+        with contextlib.closing(inner(environ, start)) as body:
+            yield from body
+
+    return app
+
+
+def buffering(inner: Any) -> Any:
+    return lambda environ, start: list(generating(inner)(environ, start))
+
+
+@pytest.mark.parametrize("wrap", [copying, generating, buffering])
+@pytest.mark.parametrize("kind", ["text", "empty", "stream"])
+def test_the_response_is_stored_above_an_earlier_wsgi_middleware(
+    client: Client, key: str, wrap: Any, kind: str
+) -> None:
+    app, runs = flask.Flask(__name__), []
+    vars(app).update(wsgi_app=wrap(app.wsgi_app))
+    Idempotency(app, client, "shop", lambda: key)
+
+    @app.post("/pay")
+    def pay() -> Any:
+        runs.append(1)
+        return {"text": ("paid", 201), "empty": ("", 204), "stream": iter(["pa", "id"])}[kind]
+
+    @app.teardown_request
+    def commit(_: object) -> None:
+        if runs == [1]:
+            raise ConnectionError
+
+    def post() -> tuple[bytes, bool]:
+        with app.test_client().post("/pay", headers=KEY) as response:
+            assert response.status_code < 300
+            return response.data, "idempotent-replayed" in response.headers
+
+    with pytest.raises(ConnectionError):
+        post()
+    body = b"" if kind == "empty" else b"paid"
+    assert ([post(), post()], len(runs)) == ([(body, False), (body, True)], 2)

@@ -168,7 +168,7 @@ def test_a_lease_is_held_as_before_once_its_complete_was_refused() -> None:
 
 def test_a_lease_without_heartbeats_is_lost_at_its_deadline() -> None:
     node = Node()
-    with node.client().lease("s", "k", lease=0.05) as held:
+    with contextlib.suppress(LeaseLost), node.client().lease("s", "k", lease=0.05) as held:
         held.close()
         assert held.lost.wait(5)
 
@@ -177,7 +177,8 @@ def test_a_lease_without_heartbeats_is_lost_at_its_deadline() -> None:
             held.close()
             await asyncio.wait_for(held.lost.wait(), 5)
 
-    asyncio.run(run())
+    with pytest.raises(LeaseLost):
+        asyncio.run(run())
 
 
 def test_a_release_goes_on_when_its_caller_is_cancelled() -> None:
@@ -302,7 +303,7 @@ def test_leaving_a_block_takes_no_longer_than_its_lease(monkeypatch: pytest.Monk
 
 def test_the_end_of_a_block_releases_nothing_once_the_lease_ran_out() -> None:
     node = Node()
-    with node.client().lease("s", "k", lease=0.1) as held:
+    with contextlib.suppress(LeaseLost), node.client().lease("s", "k", lease=0.1) as held:
         node.answers["/v1/extend"] = lambda: UNSENT
         assert held.lost.wait(5)
     assert node.count("/v1/release") == 0
@@ -310,7 +311,7 @@ def test_the_end_of_a_block_releases_nothing_once_the_lease_ran_out() -> None:
 
 def test_a_lost_lease_is_not_released_after_a_late_heartbeat() -> None:
     node = Node()
-    with node.client().lease("s", "k") as held:
+    with contextlib.suppress(LeaseLost), node.client().lease("s", "k") as held:
         held._holding.time.deadline = 0
         assert held.lost.is_set()
         held._holding.time.renew(clock.now())

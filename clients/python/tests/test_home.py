@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import threading
 from collections.abc import Iterator
 from typing import Any, Callable
@@ -10,41 +11,47 @@ from typing import Any, Callable
 import pytest
 
 from cluster import PATIENCE, wait_for
-from scripted import AT
+from conftest import PACKAGE
 from served import ANSWERS, HttpPort, served
 from tenure import Client, clock
 from tenure._internal.call.home import Home
+from tenure._internal.lease import heartbeat
 
-UNKNOWN = 504, {"code": "outcome_unknown", "outcome": "unknown", "at": AT}
-NO_LEADER = 503, {"code": "no_leader", "outcome": "refused"}
+TABLE = json.loads((PACKAGE.parents[1] / "crates/api/tests/home.json").read_text())
+COMMANDS = ("/v1/complete", "/v1/extend", "/v1/batch")
 
 
 class Regional(HttpPort):
-    """Calls the next of ``before_completes`` before it responds to a complete."""
+    """Calls the next of ``before_commands`` before it responds to a command."""
 
     def __init__(self, region: str) -> None:
         super().__init__()
         self.headers = {"X-Tenure-Region": region, "X-Tenure-Leader": "old:1"}
         self.answers["/livez"] = 200, {}
-        self.before_completes: list[Callable[[], object]] = []
+        self.before_commands: list[Callable[[], object]] = []
         self.responds = threading.Event()
         self.responds.set()
 
     def before_response(self, path: str, connection: object) -> None:
         self.responds.wait(PATIENCE)
-        if path == "/v1/complete":
-            self.answers[path] = ANSWERS[path]
-            if self.before_completes:
-                self.before_completes.pop(0)()
+        if path in COMMANDS:
+            results = [{"status": 200, "body": ANSWERS["/v1/extend"][1]}] * 2
+            self.answers |= ANSWERS | {"/v1/batch": (200, {"results": results})}
+            self.headers.pop("X-Tenure-Timed-Out", None)
+            if self.before_commands:
+                self.before_commands.pop(0)()
 
-    def fail(self, answer: tuple[int, dict[str, Any]], leader: str) -> None:
+    def fail(self, code: str, leader: str | None, timed_out: bool = False) -> None:
         def change() -> None:
-            self.answers["/v1/complete"], self.headers["X-Tenure-Leader"] = answer, leader
+            problem = {"code": code, "outcome": "refused" if code == "no_leader" else "unknown"}
+            self.answers |= dict.fromkeys(COMMANDS, (503, problem))
+            self.headers["X-Tenure-Leader"] = f"{leader}:1" if leader else ""
+            self.headers |= {"X-Tenure-Timed-Out": "true"} if timed_out else {}
 
-        self.before_completes.append(change)
+        self.before_commands.append(change)
 
-    def count(self, path: str = "/v1/complete") -> int:
-        return self.seen.count((path, None))
+    def count(self, *paths: str) -> int:
+        return sum(self.seen.count((path, None)) for path in paths or COMMANDS)
 
 
 class World:
@@ -63,11 +70,14 @@ class World:
         )
         self.client = stack.enter_context(client)
 
-    def complete(self) -> tuple[int, int]:
+    def sends_of(self, call: Callable[[], object]) -> tuple[int, int]:
         """How many sends it took at home and abroad."""
         home, abroad = self.home.count(), self.abroad.count()
-        self.client.complete("s", "k", 7)
+        call()
         return self.home.count() - home, self.abroad.count() - abroad
+
+    def complete(self) -> tuple[int, int]:
+        return self.sends_of(lambda: self.client.complete("s", "k", 7))
 
 
 @pytest.fixture
@@ -91,46 +101,21 @@ def test_an_extend_does_not_spend_its_lease_on_the_search(world: World) -> None:
     assert world.client._cluster.route.home.is_awaited()
 
 
-@pytest.mark.parametrize("leader", ["new:1", ""])
-def test_an_unknown_outcome_after_a_leader_change_is_retried_at_home(
-    world: World, leader: str
-) -> None:
-    world.complete()
-    world.home.fail(UNKNOWN, leader)
-    assert [world.complete(), world.complete()] == [(2, 0), (1, 0)]
+@pytest.mark.parametrize("leases", [0, 1, 2], ids=["command", "heartbeat", "heartbeats"])
+@pytest.mark.parametrize("case", TABLE["calls"], ids=lambda case: case["name"])
+def test_the_calls_of_the_table(world: World, case: dict[str, Any], leases: int) -> None:
+    def beat() -> None:
+        assert not world.client._connections().drive(heartbeat.send(holdings))
 
-
-def test_a_node_that_times_out_with_the_same_leader_is_left(world: World) -> None:
-    """It may be cut off from a new leader, and not know it."""
-    world.complete()
-    world.abroad.headers["X-Tenure-Leader"] = "new:1"
-    world.home.fail(UNKNOWN, "old:1")
-    assert world.complete() == (1, 1)
-    assert world.client._cluster.route.home.node is None
-
-
-@pytest.mark.parametrize(("leader", "sends"), [("", (1, 1)), ("new:1", (2, 0))])
-def test_after_the_timeout_of_home_only_a_new_leader_earns_it_a_retry(
-    world: World, monkeypatch: pytest.MonkeyPatch, leader: str, sends: tuple[int, int]
-) -> None:
-    """A node that is cut off names no leader, and would hold the retry for as long again."""
-
-    def time_out() -> None:
-        monkeypatch.setattr(clock, "monotonic", lambda: monotonic() + 3)
-        fail()
-
-    world.complete()
-    world.home.fail(UNKNOWN, leader)
-    monotonic, fail = clock.monotonic, world.home.before_completes.pop()
-    world.home.before_completes.append(time_out)
-    assert world.complete() == sends
-
-
-def test_a_request_is_retried_at_home_only_once(world: World) -> None:
-    world.complete()
-    world.home.fail(UNKNOWN, "new:1")
-    world.home.fail(UNKNOWN, "newer:1")
-    assert world.complete() == (2, 1)
+    with contextlib.ExitStack() as stack:
+        held = (world.client.lease("s", f"k{number}", lease=3600) for number in range(leases))
+        holdings = [stack.enter_context(lease)._holding for lease in held]
+        world.complete()
+        for failure in case["failures"]:
+            world.home.fail(**failure)
+        for sends in (case["sends"], [case["next"]]):
+            counts = world.sends_of(beat) if holdings else world.complete()
+            assert counts == (sends.count("home"), sends.count("abroad"))
 
 
 def test_a_request_that_hangs_after_a_leader_change_is_resent_but_home_stays_home(
@@ -144,7 +129,7 @@ def test_a_request_that_hangs_after_a_leader_change_is_resent_but_home_stays_hom
 
     changed_at: list[float] = []
     world.complete()
-    world.home.before_completes.append(change_leader)
+    world.home.before_commands.append(change_leader)
     assert world.complete() == (1, 1)
     assert clock.monotonic() - changed_at[0] > 1
     assert world.complete() == (1, 0)
@@ -152,7 +137,7 @@ def test_a_request_that_hangs_after_a_leader_change_is_resent_but_home_stays_hom
 
 def test_a_node_that_is_cut_off_is_used_again_once_it_names_a_leader(world: World) -> None:
     world.complete()
-    world.home.fail(NO_LEADER, "")
+    world.home.fail("no_leader", None)
     assert world.complete() == (1, 1)
     probes = world.home.count("/livez")
 
@@ -166,25 +151,20 @@ def test_a_node_that_is_cut_off_is_used_again_once_it_names_a_leader(world: Worl
     wait_for(lambda: world.complete() == (1, 0), "the return")
 
 
-@pytest.mark.parametrize(
-    ("cost", "works", "rests"),
-    [(0, 0, [1, 2, 4, 8, 16, 30, 30]), (3, 0, [6, 12, 24, 30]), (1, 11, [2, 2, 2])],
-)
-def test_the_avoidance_begins_short_and_doubles_while_the_node_keeps_failing(
-    monkeypatch: pytest.MonkeyPatch, cost: float, works: float, rests: list[float]
-) -> None:
+@pytest.mark.parametrize("case", TABLE["avoidances"], ids=lambda case: case["name"])
+def test_the_avoidances_of_the_table(monkeypatch: pytest.MonkeyPatch, case: dict[str, Any]) -> None:
     now = [100.0]
     monkeypatch.setattr(clock, "monotonic", lambda: now[0])
     home = Home[str]("eu")
     assert home.begin_search()
-    for rest in rests:
+    for rest_ms in case["rests_ms"]:
         home.found("home")
-        now[0] += works + cost
-        home.leave("home", cost)
+        now[0] += (case["works_ms"] + case["cost_ms"]) / 1000
+        home.leave("home", case["cost_ms"] / 1000)
         left_at = now[0]
         while not home.begin_search():
             now[0] += 0.5
-        assert now[0] - left_at == rest
+        assert now[0] - left_at == rest_ms / 1000
 
 
 def test_calls_wait_only_for_the_first_search(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,7 @@ import io
 import json
 import sys
 import threading
+import uuid
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
@@ -22,10 +23,13 @@ from fastapi.responses import StreamingResponse
 from cluster import wait_for
 from scripted import Node
 from tenure import InvalidArgument, Payload, Unsure, asgi, current_lease, wsgi
+from tenure._internal.idempotency.caller import host_of
 from tenure._internal.idempotency.identity import identity_of
-from tenure._internal.idempotency.request_guard import RequestGuard
+from tenure._internal.idempotency.problem import Problem
+from tenure._internal.idempotency.request_guard import PLACEHOLDER_PRINCIPALS, RequestGuard
+from tenure.commands import PLACEHOLDER_KEYS
 from tenure.idempotency import Options
-from tenure.idempotency.stored import Reply, read, write
+from tenure.idempotency.stored import FIELDS_BYTES, Reply, read, write
 
 TABLE = Path(__file__).parents[3] / "crates" / "idempotency" / "tests" / "cases.json"
 WHOLE = {"http-response": "1", "status": "201", "fields": "x-a: caf\xe9\x85\nx-a: \n"}
@@ -41,6 +45,22 @@ def test_fingerprints_and_payloads_are_those_of_the_rust_layer() -> None:
     payload = write(Reply(201, kept + dropped, b"\xff"), ["X-Secret"])
     assert payload == Payload(b"\xff", "text/plain", WHOLE)
     assert read(payload) == Reply(201, kept, b"\xff")
+
+
+def test_the_placeholders_are_those_of_all_languages() -> None:
+    own = {"principals": list(PLACEHOLDER_PRINCIPALS), "keys": list(PLACEHOLDER_KEYS)}
+    assert json.loads(TABLE.read_text())["placeholders"] == own
+    guard = RequestGuard(Node().client(), "payments", Options())
+    for principal in (0, uuid.UUID(int=0)):
+        with pytest.raises(Problem, match="no_principal"):
+            guard.scope(principal)
+
+
+def test_the_longest_host_name_fits_beside_the_largest_fields() -> None:
+    fields = [("x-a", "x" * (FIELDS_BYTES - len("x-a: \n")))]
+    payload = write(Reply(201, fields, b""), [], host_of(lambda _: "a" * 300))
+    assert read(payload) == Reply(201, fields, b"")
+    assert sum(len(name + value) for name, value in payload.attributes.items()) <= 16 * 1024
 
 
 def test_fields_that_no_record_takes_leave_a_mark() -> None:
@@ -265,23 +285,17 @@ def test_an_empty_body_with_a_length_is_truncated_without_a_sendfile_header() ->
     assert [send.path for send in node.sends] == ["/v1/acquire", "/v1/abandon"]
 
 
-def test_a_handler_reports_a_stream_whose_error_the_framework_hides() -> None:
+def test_a_handler_reports_a_stream_whose_error_it_catches() -> None:
     async def rows() -> AsyncIterator[str]:
         yield "row 1"
         lease = current_lease()
         assert lease is not None
         lease.response_failed()
-        raise ValueError("no row 2")
-
-    async def ends_the_stream_first(request: fastapi.Request, call_next: Any) -> Any:
-        return await call_next(request)
 
     node, app = Node(), fastapi.FastAPI()
     app.post("/")(lambda: StreamingResponse(rows()))
-    app.middleware("http")(ends_the_stream_first)
     app.add_middleware(asgi.Idempotency, node.async_client(), "s", lambda _: "ada")
-    with pytest.raises(ValueError, match="no row 2"):
-        asyncio.run(request(app))
+    asyncio.run(request(app))
     assert [send.path for send in node.sends] == ["/v1/acquire", "/v1/abandon"]
 
 

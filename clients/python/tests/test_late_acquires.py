@@ -17,37 +17,32 @@ from tenure._internal.call.steps import Event
 
 
 @pytest.mark.parametrize(
-    ("is_lost", "ttl", "attempt", "withdrawals"),
+    ("is_lost", "runs", "ttl", "attempt", "withdrawals"),
     [
-        (True, 0.5, None, 1),
-        (True, 60, None, 0),
-        (True, None, None, 0),
-        (True, 0.5, "mine", 0),
-        (False, 0.5, None, 0),
+        (True, 0, 0.5, None, 1),
+        (True, 0, 60, None, 0),
+        (True, 60, 0.5, None, 0),
+        (True, 0, 0.5, "mine", 0),
+        (False, 0, 0.5, None, 0),
     ],
 )
 def test_an_attempt_in_doubt_is_withdrawn_if_its_result_may_expire_first(
-    is_lost: bool, ttl: float | None, attempt: str | None, withdrawals: int
+    monkeypatch: pytest.MonkeyPatch,
+    is_lost: bool,
+    runs: float,
+    ttl: float,
+    attempt: str | None,
+    withdrawals: int,
 ) -> None:
-    node = Node()
+    """The response tells when it expires, because an earlier complete may have had another TTL."""
+    node, now = Node(), clock.now
     acquires: Iterator[Event] = chain([LOST] * is_lost, repeat(respond(200, ACQUIRED)))
     node.answers["/v1/acquire"] = lambda: next(acquires)
-    with node.client() as client:
-        client.once("mail", "1", bool, ttl=ttl, attempt=attempt)
-    assert node.count("/v1/withdraw") == withdrawals
-
-
-@pytest.mark.parametrize(("first_ttl", "ttl", "withdrawals"), [(0.5, None, 1), (60, 0.5, 0)])
-def test_the_ttl_of_an_earlier_complete_decides_on_the_withdrawal(
-    first_ttl: float, ttl: float | None, withdrawals: int
-) -> None:
-    node, now_ms = Node(), AT["now_ms"]
-    acquires: Iterator[Event] = chain([LOST], repeat(respond(200, ACQUIRED)))
-    node.answers["/v1/acquire"] = lambda: next(acquires)
-    earlier = {**COMPLETED, "completed_ms": now_ms, "expires_ms": now_ms + int(first_ttl * 1000)}
-    node.answers["/v1/complete"] = lambda: respond(200, earlier)
-    with node.client() as client:
-        client.once("mail", "1", bool, ttl=ttl)
+    stored = {**COMPLETED, "expires_ms": AT["now_ms"] + int(ttl * 1000)}
+    node.answers["/v1/complete"] = lambda: respond(200, stored)
+    with node.client() as client, client.lease("mail", "1", lease=3600, attempt=attempt) as lease:
+        monkeypatch.setattr(clock, "now", lambda: now() + runs)
+        lease.complete()
     assert node.count("/v1/withdraw") == withdrawals
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 from typing import TYPE_CHECKING, Any
 
@@ -172,7 +173,7 @@ def test_heartbeats_go_on_through_an_election(cluster: Cluster, key: str) -> Non
 def test_heartbeats_that_fail_flood_nobody(
     proxied: Client, proxies: list[Proxy], client: Client, key: str
 ) -> None:
-    with proxied.lease("lease", key, lease=0.3) as held:
+    with contextlib.suppress(LeaseLost), proxied.lease("lease", key, lease=0.3) as held:
         for proxy in proxies:
             proxy.fault("cut", "/v1/extend", times=1_000_000)
         assert held.lost.wait(5)
@@ -244,4 +245,5 @@ def test_a_definite_loss_is_known_at_once_to_asyncio(
                 await asyncio.wait_for(held.lost.wait(), 2)
                 assert held.deadline > clock.now()
 
-    asyncio.run(lose())
+    with pytest.raises(LeaseLost):
+        asyncio.run(lose())

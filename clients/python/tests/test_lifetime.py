@@ -186,13 +186,13 @@ async def test_a_joined_once_is_undone_with_its_savepoint(
 
 @on_postgresql
 @each_library
-@pytest.mark.parametrize("is_own_task", [True, False])
+@pytest.mark.parametrize("task", ["its own", "a writer", "a reader"])
 async def test_the_tasks_around_a_nested_receipt_that_fails(
-    engine: Any, library: str, is_own_task: bool, caplog: pytest.LogCaptureFixture
+    engine: Any, library: str, task: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def pay(tx: Any) -> None:
         await go.wait()
-        await orders.insert(tx, 2)
+        await (sql(tx, "SELECT 1") if task == "a reader" else orders.insert(tx, 2))
 
     async def body(tx: Any) -> None:
         await orders.insert(tx, 3)
@@ -212,12 +212,13 @@ async def test_the_tasks_around_a_nested_receipt_that_fails(
         await asyncio.wait(tasks)
         return await lease().atransaction(tx, orders.insert)
 
-    go = asyncio.Event()
+    go, is_own_task, is_lost = asyncio.Event(), task == "its own", task == "a writer"
     tasks: list[Any] = []
     async with serving(engine, Node().async_client(), library) as orders:
-        assert (await orders.post(handler), orders.rows()) == ((201, 1), [1])
+        status, _ = await orders.post(handler)
+        assert (status, orders.rows()) == ((500, []) if is_lost else (201, [1]))
     assert isinstance(tasks[0].exception(), ReceiptError) == is_own_task
-    assert ("ran concurrently" in caplog.text) != is_own_task
+    assert ("ran concurrently" in caplog.text) == is_lost
 
 
 @on_postgresql

@@ -103,15 +103,12 @@ def test_bad_arguments_are_named(bad: Any) -> None:
     assert [raised.value.field] == list(bad)
 
 
-def test_a_loss_that_only_the_release_finds_is_an_error_for_a_lock_and_a_warning_for_a_lease(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_a_loss_that_only_the_release_finds_is_an_error() -> None:
     node, stolen = Node(), {"code": "lease_lost", "reason": "stolen", "current_token": 8}
     node.answers["/v1/release"] = lambda: respond(409, stolen)
     with node.client() as client:
-        with client.lease("s", "k"):
+        with pytest.raises(LeaseLost, match="stolen"), client.lease("s", "k"):
             pass
-        assert "was lost before its block ended" in caplog.text
         with pytest.raises(LeaseLost, match="stolen"), client.lock("s", "k"):
             pass
         with pytest.raises(ZeroDivisionError), client.lock("s", "k"):

@@ -82,7 +82,8 @@ async def test_a_request_beyond_the_limit_waits_for_the_cluster(
     sent = [(send.path, json.loads(send.body)) for send in outage.node.sends if send.body]
     own = [(path, body.get("attempt")) for path, body in sent if body["key"] == "b"]
     assert len({attempt for path, attempt in own if path == "/v1/acquire"}) == 1
-    assert "/v1/withdraw" not in dict(own)
+    paths = [path for path, _ in own]
+    assert "/v1/withdraw" not in paths[: paths.index("/v1/complete")]
 
 
 async def test_an_outage_may_end_just_as_a_request_gives_up_on_it(

@@ -83,6 +83,8 @@ def handled(given: dict[str, Any]) -> Handled:
 def check(answered: Answered, **expected: Any) -> None:
     if "problem" in expected:
         check_problem(answered, **expected["problem"])
+        for name, value in expected.get("headers", []):
+            assert answered.headers.get_all(name) == [value]
         return
     assert (answered.status, answered.body) == (expected["status"], body_of(expected))
     assert answered.headers["idempotent-replayed"] == ("true" if expected.get("replayed") else None)

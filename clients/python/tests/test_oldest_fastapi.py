@@ -18,12 +18,27 @@ SUITES = [
 ]
 # These versions close a dependency's session before the background tasks, with or without Tenure.
 SELECTED = "postgresql and not (follows_the_commit or psycopg or asyncpg or than_connections)"
-STARTUP = """
-import starlette.applications, tenure.asgi as asgi, tenure
-for rolls_back in (False, True):
-    options = asgi.Options(rollback_on_error=rolls_back)
-    app = starlette.applications.Starlette()
-    asgi.Idempotency(app, tenure.AsyncClient("127.0.0.1:1"), "shop", id, options, receipt=print)
+HANDLED = """
+import asyncio, sys
+sys.path.append("tests")
+from starlette.applications import Starlette
+from starlette.responses import Response
+from starlette.routing import Route
+from scripted import Node
+from tenure import asgi
+
+async def main():
+    handlers = {ZeroDivisionError: lambda *_: Response("sorry")}
+    routes = [Route("/", lambda _: 1 / 0, methods=["POST"])]
+    app = Starlette(routes=routes, exception_handlers=handlers)
+    node, received = Node(), asyncio.Queue()
+    received.put_nowait({"type": "http.request"})
+    head = {"type": "http", "method": "POST", "path": "/", "headers": [(b"idempotency-key", b"k")]}
+    guarded = asgi.Idempotency(app, node.async_client(), "shop", id)
+    await guarded(head, received.get, asyncio.Queue().put)
+    print(node.sends[-1].path)
+
+asyncio.run(main())
 """
 
 
@@ -47,6 +62,5 @@ def test_receipts_work_on_the_oldest_declared_versions(tmp_path: Path) -> None:
     run_with(tmp_path, oldest, *pytest, *(f"tests/{suite}.py" for suite in SUITES))
 
 
-def test_rollback_on_error_warns_where_starlette_hides_exceptions(tmp_path: Path) -> None:
-    printed = run_with(tmp_path, ["starlette==0.27.0"], "-c", STARTUP)
-    assert printed.count("rollback_on_error misses handled exceptions on Starlette 0.27.0") == 1
+def test_a_handled_error_is_seen_on_an_older_starlette(tmp_path: Path) -> None:
+    assert "/v1/abandon" in run_with(tmp_path, ["starlette==0.27.0"], "-c", HANDLED)

@@ -8,6 +8,8 @@ import contextvars
 import gc
 import subprocess
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, Callable
 
@@ -157,6 +159,67 @@ def test_a_commit_returns_after_its_leases_have_ended(shop: Shop) -> None:
         save(shop, 1)
     assert shop.client._keeper.outstanding() == []
     assert (is_complete(shop), is_locked(shop)) == (True, False)
+
+
+@on_postgresql
+@pytest.mark.anyio
+@pytest.mark.parametrize("through", ["AsyncSession", "Session", "a receipt"])
+async def test_a_commit_in_a_task_returns_after_its_result_is_stored(
+    engine: Any, cluster: Any, key: str, through: str
+) -> None:
+    insert = sqlalchemy.text(f"INSERT INTO orders VALUES ('{key}', 1)")
+    bind = create_async_engine(engine.url, poolclass=sqlalchemy.NullPool)
+
+    async def save_in(db: Any) -> None:
+        await client.consume("orders", key, lambda: db.execute(insert))
+
+    async with tenure.AsyncClient(cluster.endpoints) as client:
+        if through == "Session":
+            with Session(engine) as db, db.begin():
+                await save_in(db)
+        elif through == "AsyncSession":
+            async with AsyncSession(bind) as session, session.begin():
+                await save_in(session)
+        else:
+            await receipts.atransaction(bind, "outer", key, save_in)
+        assert client._keeper.outstanding() == []
+        assert isinstance(await client.get("orders", key), tenure.RecordComplete)
+
+
+@on_postgresql
+@with_session
+def test_a_wait_for_the_idle_session_of_another_thread_ends(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def deposit(*, writes: bool = True) -> None:
+        with lock(shop, lease=1):
+            if writes:
+                shop.insert(shop.db, 1)
+
+    monkeypatch.setattr("tenure._internal.lock.wait_limit.REQUEST_WAIT_MAX", 0.2)
+    with ThreadPoolExecutor(1) as pool, contextlib.closing(shop.db):
+        deposit()
+        assert isinstance(pool.submit(deposit).exception(10), tenure.LockWaitExceeded)
+        # A session that is at work is waited for.
+        waiter, until = pool.submit(deposit, writes=False), time.monotonic() + 1.5
+        while time.monotonic() < until:
+            execute(shop.db, "SELECT pg_sleep(0.05)")
+        shop.db.commit()
+        waiter.result(10)
+
+
+@on_postgresql
+@with_session
+def test_the_lock_of_a_forgotten_session_expires(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tenure._internal.lock.kept.IDLE_MAX", 0.1, raising=False)
+    with lock(shop, lease=1):
+        shop.insert(shop.db, 1)
+    assert isinstance(shop.client.acquire("accounts", shop.key, wait=5), tenure.Acquired)
+    with pytest.raises(tenure.LeaseLost):
+        shop.db.commit()
+    assert shop.rows() == []
 
 
 @on_postgresql
@@ -352,12 +415,19 @@ def test_a_transaction_that_began_before_it_was_followed(shop: Shop) -> None:
 
 
 @on_postgresql
-def test_a_session_that_began_before_it_was_followed(
-    engine: Any, cluster: Any, client: Any, key: str
+@pytest.mark.parametrize(
+    ("first", "write"),
+    [
+        ("import tenure", "[db.add(Order(name='late')), db.flush()]"),
+        ("", "[db.add(Order(name='late')), db.flush()]"),
+        ("import tenure", "db.execute(text('DELETE FROM orders WHERE false')).rowcount"),
+    ],
+)
+def test_a_session_that_began_before_the_client_was_made(
+    engine: Any, cluster: Any, client: Any, key: str, first: str, write: str
 ) -> None:
     program = f"""
-import tenure
-client = tenure.Client({cluster.endpoints!r})
+{first}
 from sqlalchemy import create_engine, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 class Base(DeclarativeBase): pass
@@ -366,10 +436,35 @@ class Order(Base):
     name: Mapped[str] = mapped_column(primary_key=True)
 with Session(create_engine({str(engine.url)!r})) as db:
     db.execute(text("SELECT 1"))
-    client.once("orders", {key!r}, lambda: [db.add(Order(name="late")), db.flush()])
+    import tenure
+    client = tenure.Client({cluster.endpoints!r})
+    client.once("orders", {key!r}, lambda: {write})
 """
     subprocess.run([sys.executable, "-c", program], env=environment(), check=True)
     assert client.once("orders", key, lambda: lease().may_have_run) == Ran(True)
+
+
+@on_postgresql
+@with_django
+@pytest.mark.parametrize("has_receipt", [False, True])
+@pytest.mark.parametrize("keeps_error", [False, True])
+def test_an_earlier_commit_hook_that_raises_does_not_undo_the_commit(
+    shop: Shop, has_receipt: bool, keeps_error: bool
+) -> None:
+    errors: list[Exception] = []
+    try:
+        with shop.atomic():
+            transaction.on_commit(lambda: 1 / 0)
+            _ = shop.order(1) if has_receipt else save(shop, 1)
+    except ZeroDivisionError as error:
+        errors += [error] * keeps_error
+    # Django's mark of the failed hook must not turn the next rollback into a commit.
+    first, shop.key = shop.key, f"{shop.key}-next"
+    with contextlib.suppress(Undo), shop.atomic():
+        save(shop, 2)
+        raise Undo
+    assert shop.is_abandoned()
+    assert shop.client.once("orders", first, int) == Replayed(1)
 
 
 @on_postgresql
@@ -457,20 +552,43 @@ def test_changes_that_were_pending_before_the_action_do_not_count(shop: Shop, re
 
 @on_postgresql
 @with_session
-@pytest.mark.parametrize("earlier", ["add", "read and assign"])
+@pytest.mark.parametrize("earlier", ["add", "read and assign", "assign", "assign elsewhere"])
 def test_earlier_changes_do_not_count_in_a_session_of_a_dependency(
     shop: Shop, earlier: str
 ) -> None:
     """FastAPI runs each dependency in its own context."""
-    stored(shop)
-    contextvars.Context().run(execute, shop.db, READ)
+    order = loaded_by_a_dependency(shop)
     if earlier == "add":
         shop.db.add(Order(name=shop.key, value=1))
+    elif earlier == "assign elsewhere":
+        contextvars.Context().run(setattr, order, "value", 8)
     else:
-        order = shop.db.query(Order).filter_by(name=shop.key).one()
+        if earlier == "read and assign":
+            execute(shop.db, READ)
         order.value = 8
     shop.once(shop.db.query(Order).count)
     assert is_complete(shop)
+
+
+def loaded_by_a_dependency(shop: Shop) -> Order:
+    stored(shop)
+    order: Order = contextvars.Context().run(shop.db.query(Order).filter_by(name=shop.key).one)
+    return order
+
+
+@on_postgresql
+@with_session
+@pytest.mark.parametrize("change", ["assign", "delete and read"])
+def test_a_change_counts_in_a_session_of_a_dependency(shop: Shop, change: str) -> None:
+    def action() -> None:
+        CHANGES[change.split()[0]](shop.db, order)
+        if change != "assign":
+            shop.db.query(Order).count()
+
+    order = loaded_by_a_dependency(shop)
+    with lock(shop):
+        shop.once(action)
+    assert (is_locked(shop), is_complete(shop)) == (True, False)
 
 
 @on_postgresql
@@ -527,7 +645,9 @@ def test_a_receipt_refuses_a_transaction_that_began_by_itself(shop: Shop) -> Non
 
 @on_postgresql
 @with_session
-@pytest.mark.parametrize("failure", ["no table", "no connection", "result", "open transaction"])
+@pytest.mark.parametrize(
+    "failure", ["no table", "no connection", "result", "open transaction", "step", "isolation"]
+)
 def test_a_caught_failure_of_a_receipt_blocks_the_complete(shop: Shop, failure: str) -> None:
     def action() -> None:
         with contextlib.suppress(Exception):
@@ -539,6 +659,8 @@ def test_a_caught_failure_of_a_receipt_blocks_the_complete(shop: Shop, failure: 
         "no connection": {"db": missing},
         "result": {"body": lambda _: object()},
         "open transaction": {"db": shop.db},
+        "step": {"step": "x" * 65},
+        "isolation": {"isolation": "strict"},
     }
     execute(shop.db, READ)
     with pytest.raises((ReceiptError, InvalidArgument, sqlalchemy.exc.OperationalError)):

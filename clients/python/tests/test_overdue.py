@@ -201,13 +201,6 @@ def test_another_address_of_a_name_does_not_vouch_for_a_silent_one(
     assert not world.rules.suits(world.send("name:1", Kind.QUESTION), peer)
 
 
-def test_the_first_dial_to_the_only_address_gets_longer(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch, "balancer:1")
-    send, began = world.send("balancer:1"), world.now
-    assert world.wait_for_dial(send, world.dial(send)) is not None
-    assert world.asked[0][0] == pytest.approx(began + 0.4, abs=0.002)
-
-
 def test_a_balancer_is_asked_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(monkeypatch, "balancer:1")
     peer = world.connect("balancer:1")
@@ -242,14 +235,3 @@ def test_a_socket_of_another_library_connects_in_one_piece(monkeypatch: pytest.M
             client.get("mail", "1")
         monkeypatch.undo()
     assert (timeouts[0] or 0) > 2 * SLOW_DIAL
-
-
-@pytest.mark.parametrize(("region", "limits"), [(None, [1, 4, 1]), ("eu", [1, 1, 1])])
-def test_a_dial_gets_more_time_only_while_responses_are_slow(
-    monkeypatch: pytest.MonkeyPatch, region: str | None, limits: list[float]
-) -> None:
-    world = World(monkeypatch, A, B, region=region)
-    peer = world.connect(A)
-    for took, limit in zip((0.5, 1.2, 0.01), limits):
-        world.answer(peer, took)
-        assert world.rules.dial_limit() == limit

@@ -237,7 +237,7 @@ def test_a_session_that_is_dropped_abandons(shop: Shop) -> None:
 
 @on_sqlite
 @with_django
-def test_the_end_of_the_request_abandons_if_an_earlier_hook_has_failed(shop: Shop) -> None:
+def test_the_end_of_the_request_completes_if_an_earlier_hook_has_failed(shop: Shop) -> None:
     def view() -> None:
         transaction.on_commit(lambda: 1 / 0)
         shop.order(1)
@@ -245,7 +245,7 @@ def test_the_end_of_the_request_abandons_if_an_earlier_hook_has_failed(shop: Sho
     with pytest.raises(ZeroDivisionError) as raised:
         transaction.atomic(view)()
     request_finished.send(raised.value)
-    assert (shop.order(2), shop.rows()) == (Ran(1), [1])
+    assert (shop.order(2), shop.rows()) == (Replayed(1), [1])
 
 
 @on_sqlite

@@ -187,7 +187,7 @@ async def test_a_response_that_would_hide_a_rollback_is_a_500(
     orders.app.add_exception_handler(KeyError, lambda *_: fastapi.Response(None, 302))
     expected = 500 if writes else 307 if ending == "redirect" else 302
     assert ((await orders.post(handler))[0], orders.rows()) == (expected, [])
-    assert ("303" in caplog.text) == (writes and ending == "redirect")
+    assert ("with 303" in caplog.text) == (writes and ending == "redirect")
 
 
 @pytest.mark.parametrize("way", ["insert", "function", "other options"])

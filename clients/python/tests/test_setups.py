@@ -277,4 +277,4 @@ def test_only_the_principal_keeps_a_replay_from_a_user_who_lost_a_role(site: Sit
         admins.clear()
         assert http.post("/admin").status_code == 201
         page.user_of_token = admins.get
-        assert http.post("/admin").status_code == 403
+        assert http.post("/admin").status_code == 401

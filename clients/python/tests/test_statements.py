@@ -41,7 +41,14 @@ EXAMPLES: dict[Effect, list[object]] = {
         "SELECT sum(n) FILTER (WHERE n > 0) OVER (ORDER BY n) FROM unnest(%s) AS given(n)",
         sql.SQL("SELECT * FROM {}").format(sql.Identifier("t")),
     ],
-    Effect.NONE: ["SELECT 1", "SHOW search_path", "SET LOCAL lock_timeout = 1", "ROLLBACK"],
+    Effect.NONE: [
+        "SELECT 1",
+        "SHOW search_path",
+        "SET LOCAL lock_timeout = 1",
+        "ROLLBACK",
+        # No rollback undoes it, so it must not make an action run again.
+        "SELECT nextval('invoices')",
+    ],
     Effect.SAVEPOINT: ['SAVEPOINT "s1"'],
     Effect.RELEASE: ["RELEASE SAVEPOINT `s1`", "release s1;"],
     Effect.ROLLBACK_TO: ["ROLLBACK TO SAVEPOINT s1", "ROLLBACK WORK TO s1"],
@@ -52,3 +59,17 @@ EXAMPLES: dict[Effect, list[object]] = {
 @pytest.mark.parametrize("effect", EXAMPLES)
 def test_the_effect_of_a_statement(effect: Effect) -> None:
     assert [it for it in EXAMPLES[effect] if parse(it).effect is not effect] == []
+
+
+@pytest.mark.parametrize("columns", [1, 500, 10_000])
+@pytest.mark.parametrize(
+    ("rest", "effect"),
+    [
+        ('"valid_from"', Effect.NONE),
+        ("count(*) FROM t WHERE a IN (1, 2)", Effect.READ),
+        ("CAST(a AS money(1, 2)), 1 FROM t FOR SHARE", Effect.LOCK),
+        ('max(a), (1, 2), "pay-out"(1, 2) FROM t', Effect.CALL),
+    ],
+)
+def test_the_effect_after_a_list_of_columns(columns: int, rest: str, effect: Effect) -> None:
+    assert parse("SELECT " + '"t"."a", ' * columns + rest).effect is effect

@@ -188,3 +188,26 @@ def test_the_error_for_a_dataclass_without_its_type_suggests_an_annotation() -> 
             client.once("s", "k", lambda: [Invoice(1)])
         with pytest.raises(ResultNotSerializable, match=r"serialized$"):
             client.once("s", "k", object)
+
+
+class Status(str, enum.Enum):
+    PAID = "paid"
+
+
+class Place(NamedTuple):
+    row: int
+
+
+@pytest.mark.parametrize(
+    ("value", "kind"),
+    [
+        (Status.PAID, Status),
+        ({"a": [Status.PAID]}, dict[str, list[Status]]),
+        ({Status.PAID: 1}, dict[Status, int]),
+        ([Place(1)], list[Place]),
+    ],
+)
+def test_an_enum_or_a_named_tuple_needs_its_type_named(value: Any, kind: Any) -> None:
+    with pytest.raises(ResultNotSerializable, match="name the result's type"):
+        Node().client().once("s", "k", lambda: value)
+    assert repr(Json(kind).decode(Json(kind).encode(value))) == repr(value)

@@ -70,6 +70,7 @@ from __future__ import annotations
 # The private modules of receipts import its adapter, so this package must begin to load first.
 from tenure import receipts as receipts
 from tenure._internal.lease.ending import Ending
+from tenure._internal.receipts.visible import follow_sqlalchemy as _follow_sqlalchemy
 from tenure.answers import (
     Abandoned,
     Absent,
@@ -128,7 +129,7 @@ from tenure.errors import (
     Unavailable,
     Unsure,
 )
-from tenure.fingerprints import fingerprint, portable_fingerprint
+from tenure.fingerprints import fingerprint, idempotency_key, portable_fingerprint
 from tenure.held import Held, current_lease, current_leases
 from tenure.many import Busy, Failed, NotKept, Outcomes, Unrecorded
 from tenure.once import Outcome, Ran, Replayed
@@ -220,6 +221,9 @@ __all__ = [
     "current_lease",
     "current_leases",
     "fingerprint",
+    "idempotency_key",
     "new_attempt",
     "portable_fingerprint",
 ]
+
+_follow_sqlalchemy()

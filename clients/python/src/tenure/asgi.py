@@ -12,14 +12,16 @@ from functools import partial
 from typing import Any, Callable, TypeVar
 from urllib.parse import quote
 
-from tenure._internal.idempotency.asgi_receipt import HeldBack, old_starlette, route_of, text_of
+from tenure._internal.idempotency import frameworks
+from tenure._internal.idempotency.asgi_receipt import HeldBack, route_of, text_of
 from tenure._internal.idempotency.finality import declared_length, is_truncated
+from tenure._internal.idempotency.late_commit import LateCommits
 from tenure._internal.idempotency.problem import Problem
 from tenure._internal.idempotency.request_guard import (
     RequestGuard,
     is_csrf_refusal,
-    listen_for_csrf,
 )
+from tenure._internal.idempotency.templates import template_of
 from tenure._internal.idempotency.whole_request import Backend, WholeRequest
 from tenure._internal.lease import joining
 from tenure._internal.lease.ending import Cause
@@ -28,12 +30,12 @@ from tenure._internal.receipts import drivers
 from tenure.commands import seconds
 from tenure.errors import InvalidArgument
 from tenure.held import current
-from tenure.idempotency import Fallback, Options, Principal
+from tenure.idempotency import ANONYMOUS, Fallback, Options, Principal
 from tenure.idempotency.stored import Fields, Reply
 from tenure.tasks.client import AsyncClient
 from tenure.tasks.lease import AsyncLease
 
-__all__ = ["Fallback", "Idempotency", "Options", "Reply"]
+__all__ = ["ANONYMOUS", "Fallback", "Idempotency", "Options", "Reply"]
 
 T = TypeVar("T")
 
@@ -98,13 +100,6 @@ class Idempotency:
         self._backend = None if receipt is None else _backend(client, receipt, receipt_schema)
         if receipt is not None and self._gate.options.disconnect_timeout is not None:
             raise InvalidArgument("cannot be combined with a receipt", "disconnect_timeout")
-        rolls_back = receipt is not None and self._gate.options.rollback_on_error is not False
-        if rolls_back and (version := old_starlette()):
-            self._gate.warn_once(
-                "starlette",
-                f"rollback_on_error misses handled exceptions on Starlette {version}, so their "
-                "writes can commit. Receipts need Starlette 0.29 or newer",
-            )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan":
@@ -123,7 +118,12 @@ class Idempotency:
             return
         found = self._principal(scope)
         principal = await found if inspect.isawaitable(found) else found
-        if guard.lets_pass(principal, field):
+        try:
+            passes = guard.lets_pass(principal, partial(_header, scope))
+        except Problem as problem:
+            await _answer(send, guard.refusal(problem))
+            return
+        if passes:
             await self._app(scope, receive, send)
             return
         outer = current.get()
@@ -166,16 +166,19 @@ class Idempotency:
     async def _serve(
         self, scope: Scope, principal: Principal, receive: Receive, send: Send
     ) -> None:
-        guard, gone = self._gate, None
+        guard, gone = self._gate.for_target(_target(scope)), None
+        backend, template = self._backend if guard.has_receipt else None, template_of(scope)
         watch = guard.watch(lambda: _headers(scope))
+        watch.route(template)
         try:
             key, name = guard.key(_field(scope, self._header)), guard.scope(principal)
             body, kind = await self._read(receive), next(_fields(scope, b"content-type"), None)
             identity = guard.identity(scope, scope["method"], _target(scope), kind, body)
             # After the body, a server has nothing to tell but that the client has gone.
             gone = asyncio.ensure_future(receive())
-            request = name, key, identity, _field(scope, b"accept-encoding")
-            whole = None if self._backend is None else WholeRequest(guard, self._backend, *request)
+            caller = guard.caller(partial(_header, scope), scope["method"], template)
+            request = name, key, identity, caller
+            whole = None if backend is None else WholeRequest(guard, backend, *request)
             drive = self._client._connections().drive
             admit = partial(drive, guard.admit(*request)) if whole is None else whole.admit
             watch.wait(key)
@@ -186,7 +189,7 @@ class Idempotency:
                 return
             offered = scope.get("extensions") or {}
             scope["extensions"] = {name: it for name, it in offered.items() if name not in _UNSEEN}
-            listen_for_csrf(scope, admitted)
+            frameworks.listen(scope, admitted)
             if whole is not None:
                 held = HeldBack(body, guard.options.response_limit, gone, send)
                 await self._run_with_receipt(whole, admitted, held, scope, send)
@@ -211,7 +214,7 @@ class Idempotency:
             if is_csrf_refusal(holding, reply):
                 whole.decline(reply)
             whole.note_use(reply, route_of(scope), is_used=held.is_used)
-            return whole.result_of(reply, has_raised=held.has_raised)
+            return whole.result_of(reply)
 
         lease = AsyncLease(holding, self._client._connections)
         current.set((lease,))
@@ -330,6 +333,7 @@ class _Running:
         self._background = background
         self._holding = holding
         self._lease = AsyncLease(holding, client._connections)
+        self._late_commits = LateCommits(holding)
         self._unread: list[Message] = [{"type": "http.request", "body": body, "more_body": False}]
         self._gone = gone
         self._send = send
@@ -353,6 +357,7 @@ class _Running:
         self._gone.add_done_callback(self._on_disconnect)
         try:
             self._lease._enter()
+            self._late_commits.begin([])
             await app(scope, self._receive, self._take)
         except GeneratorExit:
             raise
@@ -365,6 +370,7 @@ class _Running:
             self._gone.remove_done_callback(self._on_disconnect)
             if self._disconnect_timer is not None:
                 self._disconnect_timer.cancel()
+            self._late_commits.close()
             self._guard.leave(self._holding, Cause.UNSURE)
             self._guard.close(self._holding)
 
@@ -446,6 +452,8 @@ class _Running:
         assert self._head is not None
         if is_truncated(self._size, self._length, self._head[1]) or self._may_have_stopped():
             return await self._drive(self._guard.fail(self._holding, None, has_head=True))
+        if self._head[0] < 400:
+            self._late_commits.defer_response()
         return await self._drive(self._guard.conclude(self._holding, self._reply()))
 
     async def _deliver(self) -> None:
@@ -497,6 +505,10 @@ def _fields(scope: Scope, wanted: bytes) -> Iterator[str]:
 def _field(scope: Scope, name: bytes) -> str | None:
     values = list(_fields(scope, name))
     return ",".join(values) if values else None
+
+
+def _header(scope: Scope, name: str) -> str | None:
+    return _field(scope, name.encode())
 
 
 def _headers(scope: Scope) -> dict[str, str]:

@@ -10,6 +10,7 @@ import math
 from typing import Any, Callable, Literal, Protocol
 
 from tenure._internal.value import models, typed
+from tenure._internal.value.annotations import return_annotation
 from tenure._internal.value.interrupts import is_interrupt
 from tenure._internal.value.shape import restore, shape_of, to_json
 from tenure.answers import Payload
@@ -71,9 +72,8 @@ class Json:
 
     Without ``returns``, it supports None, bools, numbers, strings, decimals, dates, times,
     timedeltas, UUIDs and bytes, and lists, tuples and dicts of these. Dict keys must then be
-    strings, ints, floats, bools or None, and an ``IntEnum`` or a named tuple is decoded as a plain
-    int or tuple. With ``returns``, it also supports dataclasses, attrs classes, pydantic models,
-    protobuf messages, named tuples, enums, sets, paths and IP addresses.
+    strings, ints, floats, bools or None. With ``returns``, it also supports dataclasses, attrs
+    classes, pydantic models, protobuf messages, named tuples, enums, sets, paths and IP addresses.
 
     A ``ZoneInfo`` time zone is decoded as a fixed offset. A field that its class excludes on
     purpose is decoded as its default: for example, pydantic's ``exclude=True`` and private
@@ -179,11 +179,7 @@ def annotated(action: Callable[..., Any], *, for_each: bool = False) -> Json | N
     the action returns a list of results."""
     while isinstance(action, functools.partial):
         action = action.func
-    try:
-        named = action.__annotations__.get("return")
-    except (AttributeError, NameError):
-        # From Python 3.14 on, annotations are evaluated here.
-        return None
+    named = return_annotation(action)
     if named is None or named == "None":
         return None
     # A function may be defined anew for each call. What a name means depends on its module.

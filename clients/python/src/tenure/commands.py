@@ -9,7 +9,7 @@ import os
 import uuid
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, Union
+from typing import Any, Callable, Union
 
 from tenure._internal.value.frozen import quick_init
 from tenure.answers import Payload
@@ -32,6 +32,19 @@ def key_text(key: Key) -> str:
     if isinstance(key, int) and not isinstance(key, bool):
         return str(int(key))
     raise InvalidArgument(f"must be a text, an integer or a UUID, not {type(key).__name__}", "key")
+
+
+PLACEHOLDER_KEYS = ("undefined", "null", "None", "[object Object]")
+"""What a missing value becomes as text. Unrelated actions would share such a key."""
+
+
+def action_key(key: Key) -> str:
+    """As :func:`key_text`, for the key of an action. Raises :class:`InvalidArgument` for the text
+    of a missing value, such as "None"."""
+    text = key_text(key)
+    if text in PLACEHOLDER_KEYS:
+        raise InvalidArgument(f"must not be {text!r}, a placeholder for a missing value", "key")
+    return text
 
 
 def seconds(duration: Duration, name: str) -> float:
@@ -144,12 +157,16 @@ class Complete:
 
     def body(self) -> dict[str, Any]:
         """Returns the JSON body of this command for ``POST /v1/complete``, as a dict."""
+        return self._body(bytes.decode)
+
+    def _body(self, finish: Callable[[bytes], object]) -> dict[str, Any]:
+        """``finish`` gets the base64 of the payload."""
         body: dict[str, Any] = {"scope": self.scope, "key": key_text(self.key), "token": self.token}
         if self.ttl is not None:
             body["ttl_ms"] = milliseconds(self.ttl, "ttl")
         if (payload := self.payload) is not None:
             body["payload"] = {} if payload.type is None else {"type": payload.type}
-            body["payload"]["body"] = base64.b64encode(payload.body).decode()
+            body["payload"]["body"] = finish(base64.b64encode(payload.body))
             if payload.attributes:
                 body["payload"]["attributes"] = dict(payload.attributes)
         if self.not_after_ms is not None:

@@ -213,8 +213,8 @@ class LockWaitExceeded(TenureError):
     holds locks of its own. The lock's holder may be waiting for that transaction, and the database
     cannot detect such a deadlock. The block has not run: roll back, and retry the transaction.
 
-    It is also raised if a finished task's open transaction has kept the lock for a whole lease,
-    because the waiter may share that task's session."""
+    It is also raised if the SQLAlchemy session of a finished task, or an idle session of another
+    thread, has kept the lock for a whole lease, because the waiter may share that session."""
 
     def __init__(self, seconds: float) -> None:
         super().__init__(
@@ -224,14 +224,18 @@ class LockWaitExceeded(TenureError):
 
 
 class StaleSnapshot(TenureError):
-    """On MySQL at repeatable read, a lock's block has read from a snapshot that is older than the
-    lock, and has then tried to write. The write could overwrite the previous holder's changes, so
-    it was not sent."""
+    """A lock's block has tried to write after reading data that is older than the lock: from its
+    snapshot on MySQL at repeatable read, or from a SQLAlchemy entity that the client could not
+    reload. The write could overwrite the previous holder's changes, so it was not sent."""
 
-    def __init__(self) -> None:
+    def __init__(self, attribute: str | None = None) -> None:
         super().__init__(
             "the block has read from a snapshot that is older than its lock, so this write could "
             "lose an update: use the isolation level read committed, or read with FOR UPDATE"
+            if attribute is None
+            else f"{attribute} was loaded before the lock and has changed since, so this write "
+            "could lose an update: begin the block with session.refresh(entity, "
+            "with_for_update=True)"
         )
 
 

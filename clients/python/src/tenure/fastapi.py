@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar
 from fastapi import Depends, Request
 from sqlalchemy.orm import Session
 
-from tenure._internal.idempotency.asgi_receipt import is_failure
+from tenure._internal.idempotency.reports import is_failure
 from tenure._internal.receipts import visible
 from tenure._internal.receipts.open_transaction import caller
 from tenure._internal.receipts.request import open_request

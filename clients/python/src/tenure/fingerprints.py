@@ -1,14 +1,22 @@
-"""Hashes of requests. Records hold them, so what they give for a value never changes."""
+"""Hashes of requests and of keys. Records and providers store them, so they must never change."""
 
 from __future__ import annotations
 
 import hashlib
 import json
 import math
+import uuid
 from decimal import Decimal
 
 EXACT = 2**53 - 1
 """The largest integer that every reader of JSON keeps exact."""
+_PROVIDER_KEYS = uuid.UUID("0f5fa073-5205-5d69-9fd4-68006e777b0a")
+
+
+def idempotency_key(scope: str, key: str, step: str = "") -> str:
+    """Returns what :meth:`Held.idempotency_key` returns for the lease on this scope and key. Use it
+    to find a record's call at a provider without holding the lease."""
+    return str(uuid.uuid5(_PROVIDER_KEYS, f"{scope}:{len(key.encode())}:{key}:{step}"))
 
 
 def fingerprint(value: object) -> str:

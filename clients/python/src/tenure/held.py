@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import copy
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterator
+from concurrent.futures import Future
 from contextvars import ContextVar
 from typing import Any, Callable
 
@@ -18,6 +21,7 @@ from tenure.answers import Acquired, Completed, Payload, TookOver
 from tenure.codec import Codec
 from tenure.commands import Duration
 from tenure.errors import ReceiptError
+from tenure.fingerprints import idempotency_key
 
 
 class Held:
@@ -62,6 +66,7 @@ class Held:
         """The previous holder, if this lease took over from one whose lease expired or was
         abandoned. None otherwise, and always for a resumed attempt, as after a lost response. To
         decide whether the action may already have run, use :attr:`may_have_run`."""
+        self._holding.note_asking()
         return self.acquired.took_over
 
     @property
@@ -73,6 +78,9 @@ class Held:
         already held the lease, as after a lost response, and on a middleware's ``fallback``. False
         if the earlier run left no record: it ran on ``fallback``, or its record was released,
         erased or has outlived its TTL.
+
+        Once an action has read this property or :attr:`took_over`, its error abandons the lease
+        instead of deleting the record, unless ``on_error`` is set. So the next run checks too.
         """
         return self.took_over is not None or self.acquired.resumed
 
@@ -83,6 +91,12 @@ class Held:
         The value does not change if the lease ends early, so use :meth:`check` to test the
         lease."""
         return self._holding.time.deadline
+
+    def idempotency_key(self, step: str = "") -> str:
+        """Returns an idempotency key for a call to a payment provider or another API. It is a UUID
+        that is derived from the lease's scope and key, so every holder of this record gets the same
+        one, in every language. Give each further call under one lease its own ``step``."""
+        return idempotency_key(self.scope, self.key, step)
 
     def check(self) -> None:
         """Raises :class:`LeaseLost` if the lease is lost, may have expired, or was ended by its
@@ -209,21 +223,25 @@ class Held:
         isolation: str | None,
     ) -> Transaction:
         holding = self._holding
-        codec = codec_of(body, codec, returns, holding.codec)
-        check_step(step)
         ledger, name = joining.open_ledger(holding), Name(self.scope, self.key, step)
-        return Transaction(
-            ledger,
-            name,
-            holding.fingerprint,
-            body,
-            codec,
-            wait,
-            schema,
-            join,
-            holding.cluster,
-            isolation,
-        )
+        try:
+            codec = codec_of(body, codec, returns, holding.codec)
+            check_step(step)
+            return Transaction(
+                ledger,
+                name,
+                holding.fingerprint,
+                body,
+                codec,
+                wait,
+                schema,
+                join,
+                holding.cluster,
+                isolation,
+            )
+        except Exception as error:
+            ledger.fail(str(step), error)
+            raise
 
     def _enter(self) -> None:
         self._is_entered = True
@@ -249,6 +267,20 @@ class Held:
                 self._holding.hand_over(after=self._holding.time.lease)
             raise
         return call if self._is_entered else self._holding.or_hand_over(call)
+
+
+@contextlib.contextmanager
+def keeping_while_pending(
+    future: Future[Any] | asyncio.Future[Any], leases: tuple[Held, ...]
+) -> Iterator[None]:
+    """Internal: wraps the wait for a future that an action has returned. If that wait is cut off,
+    the work may go on, so the leases are left to expire."""
+    try:
+        yield
+    finally:
+        if not future.done():
+            for lease in leases:
+                lease.keep()
 
 
 current: ContextVar[tuple[Held, ...]] = ContextVar("tenure_leases", default=())

@@ -19,10 +19,11 @@ from tenure._internal.lease.withdrawal import Attempt
 from tenure._internal.value.interrupts import is_interrupt
 from tenure.answers import Payload, Replay
 from tenure.codec import decode
-from tenure.commands import Acquire, Key, key_text
+from tenure.commands import Acquire, Key, action_key
 from tenure.errors import (
     AlreadyInProgress,
     FingerprintMismatch,
+    InvalidArgument,
     LeaseLost,
     NoResult,
     ResultNotKept,
@@ -52,9 +53,9 @@ class NotKept:
 
 @dataclass(frozen=True)
 class Busy:
-    """The outcome of an item of ``once_many`` whose record another caller holds. Its action did not
-    start here, or found its SQL receipt locked. Redeliver the item later. If ``error.expired`` is
-    true, the record may need an operator first."""
+    """The outcome of an item of ``once_many`` whose record another caller holds, or that follows an
+    item that is not done. Its action did not start here, or found its SQL receipt locked. Redeliver
+    the item later. If ``error.expired`` is true, the record may need an operator first."""
 
     error: AlreadyInProgress
 
@@ -83,8 +84,10 @@ Results = Optional[Sequence[T]]
 ItemOutcome = Union[Ran[T], Replayed[T], NotKept, Busy, Failed]
 
 
-def _undone(error: Exception) -> Busy | Failed:
-    return Busy(error) if isinstance(error, AlreadyInProgress) else Failed(error)
+def _not_started() -> Busy:
+    error = AlreadyInProgress(0, "", None)
+    error.args = ("not started, because an earlier item is not done",)
+    return Busy(error)
 
 
 def _is_done(outcome: ItemOutcome[Any]) -> bool:
@@ -131,18 +134,31 @@ class Entry:
     cause = Cause.NOT_BEGUN
     """Why its lease would end now."""
     payload: Payload | None = None
+    is_refused = False
+    """Whether its key or fingerprint is at fault, so that no later delivery can take effect."""
 
     def __init__(
         self, item: Any, key: Callable[[Any], Key], fingerprint: Callable[[Any], str | None] | None
     ) -> None:
         self.item = item
         try:
-            self.key = key_text(key(item))
+            self.key = action_key(key(item))
             self.fingerprint = fingerprint(item) if fingerprint else None
         except Exception as error:
             if is_interrupt(error):
                 raise
-            self.outcome = Failed(error)
+            self.outcome, self.is_refused = Failed(error), True
+
+    def fail(self, error: Exception) -> None:
+        """Notes an error of its own acquire or receipt."""
+        self.outcome = Busy(error) if isinstance(error, AlreadyInProgress) else Failed(error)
+        is_invalid = isinstance(error, InvalidArgument) and error.field in ("key", "fingerprint")
+        self.is_refused = is_invalid or isinstance(error, FingerprintMismatch)
+
+    def must_run_again(self) -> bool:
+        """Whether a later delivery is to have its effect."""
+        is_undone = isinstance(self.outcome, (Busy, Failed)) and not isinstance(self.outcome, Ran)
+        return is_undone and not self.is_refused
 
 
 class Many:
@@ -155,12 +171,15 @@ class Many:
         entries: list[Entry],
         options: Options,
         as_one: bool,
+        independent: bool,
     ) -> None:
         self._manager = manager
         self._scope = scope
         self._entries = entries
         self._options = options
         self._as_one = as_one
+        self._keeps_order = not independent
+        self._has_stopped = False
         self._first: dict[str, Entry] = {}
         self._held: list[Entry] = []
         for entry in entries:
@@ -175,6 +194,10 @@ class Many:
 
     def acquire(self, window: list[Entry]) -> Call[None]:
         """Acquires the records of a window, and starts their heartbeats."""
+        if self._has_stopped:
+            for entry in window:
+                entry.outcome = _not_started()
+            return
         # The deadline of an acquire must not run while a long line of others is served.
         for at in range(0, len(window), WINDOW):
             yield from together(map(self._acquire, window[at : at + WINDOW]))
@@ -193,7 +216,7 @@ class Many:
                 return
             answer = yield from as_attempt(Attempt(self._manager, command, limits), call)
         except TenureError as error:
-            entry.outcome = _undone(error)
+            entry.fail(error)
             return
         if isinstance(answer, Replay):
             entry.payload = answer.payload
@@ -212,9 +235,12 @@ class Many:
                 yield starting
             return
         yielded_at = clock.monotonic()
-        for entry in held:
-            if self._may_start(entry):
+        for entry in window:
+            if entry.outcome is None and self._has_stopped:
+                entry.outcome = _not_started()
+            elif entry.outcome is None and self._may_start(entry):
                 yield [entry]
+            self._has_stopped |= self._keeps_order and entry.must_run_again()
             if entry.result is not None and entry is not held[-1]:
                 # The process may die in the next action.
                 entry.holding.hand_over()
@@ -240,8 +266,10 @@ class Many:
         if not isinstance(error, Exception) or original is Cause.CUT_OFF:
             raise error
         for entry in group:
-            is_blocker = error is joining.blocker(entry.holding)
-            entry.outcome = _undone(error) if is_blocker else Failed(error)
+            if error is joining.blocker(entry.holding):
+                entry.fail(error)
+            else:
+                entry.outcome = Failed(error)
 
     def returned(self, group: list[Entry], value: Any, action: Action) -> None:
         """Notes the result of an action."""
@@ -251,7 +279,7 @@ class Many:
             if blocker is None:
                 entry.holding.keep()
             else:
-                entry.outcome = _undone(blocker)
+                entry.fail(blocker)
         for entry, one in zip(group, values):
             if entry.outcome is None:
                 entry.result = Result(entry.holding, one, self._options, is_final=True)
@@ -267,11 +295,10 @@ class Many:
         until = clock.monotonic() + limits.timeout
         for at in range(0, len(own), WINDOW):
             yield from together(map(self._conclude, own[at : at + WINDOW]))
-        pause = 0.0002
+        began = clock.monotonic()
         for entry in in_flight:
-            while entry.holding.is_finishing and clock.monotonic() < until:
-                yield Pause(pause)
-                pause = min(2 * pause, 0.02)
+            while entry.holding.is_finishing and (now := clock.monotonic()) < until:
+                yield Pause(min(0.02, 0.0002 + (now - began) / 16))
             if entry.result is not None and entry.holding.is_finishing:
                 entry.outcome = Unrecorded(value=entry.result.value, error=entry.result.overdue())
         yield from together(self._conclude(entry) for entry in in_flight if entry.outcome is None)

@@ -12,6 +12,7 @@ from typing import Any, Callable, Generic, Optional, TypeVar, Union
 from tenure import clock
 from tenure._internal.call.delivery import Limits
 from tenure._internal.call.steps import Call, Pause
+from tenure._internal.lease import obstacles
 from tenure._internal.lease.acquire import acquire_lease, as_attempt
 from tenure._internal.lease.action import Action, pending_result
 from tenure._internal.lease.background import LeaseManager
@@ -271,6 +272,13 @@ class Run:
 
     def begin(self) -> Call[Holding | Replayed[Any]]:
         """Gets the lease and starts its heartbeats, or gets the result of an earlier run."""
+        try:
+            return (yield from self._begin())
+        except TenureError as error:
+            obstacles.note(error)
+            raise
+
+    def _begin(self) -> Call[Holding | Replayed[Any]]:
         while (leader := self._flights.setdefault(self._name, self)) is not self:
             if not (yield from self._follow(leader)):
                 # The other call's action may hang, and may have run elsewhere since. So ask the
@@ -300,11 +308,13 @@ class Run:
         self._tell()
         return answer
 
-    def acquire(self) -> Call[Holding | Replay]:
-        """Asks the cluster for the record."""
+    def acquire(self, holder: str | None = None) -> Call[Holding | Replay]:
+        """Asks the cluster for the record. ``holder`` replaces the client's display name."""
         (scope, key, fingerprint), options = self._name, self._options
         attempt = self._attempt or new_attempt()
-        command = Acquire(scope, key, options.lease, options.ttl, None, fingerprint, None, attempt)
+        command = Acquire(
+            scope, key, options.lease, options.ttl, holder, fingerprint, None, attempt
+        )
         manager, limits = self._manager, options.limits
         if limits.wait:
             limits = limits._replace(wait=self._wait_left())

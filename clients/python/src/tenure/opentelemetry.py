@@ -157,6 +157,7 @@ class _SpanWatch(Watch):
         self._for_handler: context.Context | None = None
         """The context in which the handler begins its own server span, if it does."""
         self._outcome: str | None = None
+        self._route: str | None = None
         self._has_acted = self._took_over = self._has_ended = False
         self._begin(operation, scope, headers)
 
@@ -218,6 +219,9 @@ class _SpanWatch(Watch):
         _harmless(span.end)()
         histogram.record(seconds, self._labels)
 
+    def route(self, template: str | None) -> None:
+        self._route = template
+
     @_harmless
     def wait(self, key: str) -> None:
         self._begin_phase("tenure.acquire", self._telemetry.waits)
@@ -245,6 +249,8 @@ class _SpanWatch(Watch):
             self._end_phase()
             outcome = self._final_outcome(error)
             labels = {**self._labels, "tenure.outcome": outcome}
+            if self._route:
+                labels["route"] = self._route
             if self._took_over:
                 labels["tenure.took_over"] = True
             _harmless(self._telemetry.calls.add)(1, labels)

@@ -8,22 +8,25 @@ import contextlib
 import io
 import weakref
 from collections.abc import Iterable, Iterator
+from functools import partial
 from http.client import responses
 from typing import Any, Callable
 from urllib.parse import quote
 
-from tenure._internal.idempotency.finality import declared_length, is_truncated
+from tenure._internal.idempotency import frameworks
+from tenure._internal.idempotency.finality import declared_length, is_truncated, retry_cause
 from tenure._internal.idempotency.problem import Problem
-from tenure._internal.idempotency.request_guard import RequestGuard, listen_for_csrf
+from tenure._internal.idempotency.request_guard import RequestGuard
+from tenure._internal.lease import joining
 from tenure._internal.lease.ending import Cause
 from tenure._internal.lease.hold import Holding
 from tenure.held import current
-from tenure.idempotency import Options, Principal
+from tenure.idempotency import ANONYMOUS, Options, Principal
 from tenure.idempotency.stored import Fields, Reply
 from tenure.threads.client import Client
 from tenure.threads.lease import Lease
 
-__all__ = ["Idempotency", "Options", "Reply"]
+__all__ = ["ANONYMOUS", "Idempotency", "Options", "Reply"]
 
 Environ = dict[str, Any]
 Start = Callable[..., Any]
@@ -58,7 +61,7 @@ class Idempotency:
         self._client = client
         self._principal = principal
         self._gate = RequestGuard(client, service, options or Options())
-        self._header = "HTTP_" + self._gate.options.header.upper().replace("-", "_")
+        self._header = _variable(self._gate.options.header)
 
     def __call__(self, environ: Environ, start: Start) -> Iterable[bytes]:
         guard, field = self._gate, environ.get(self._header)
@@ -69,7 +72,11 @@ class Idempotency:
         except Problem as problem:
             return _answer(start, guard.refusal(problem))
         principal = self._principal(environ)
-        if guard.lets_pass(principal, field):
+        try:
+            passes = guard.lets_pass(principal, partial(_header, environ))
+        except Problem as problem:
+            return _answer(start, guard.refusal(problem))
+        if passes:
             return self._app(environ, start)
         return self._serve(self._app, environ, start, principal, self._take_body)
 
@@ -84,14 +91,19 @@ class Idempotency:
         start: Start,
         principal: Principal,
         read: Callable[[Environ], bytes],
+        *,
+        is_paused: bool = False,
+        template: str | None = None,
     ) -> Iterable[bytes]:
         guard, method = self._gate, environ["REQUEST_METHOD"]
         with guard.watch(lambda: _headers(environ)) as watch:
+            watch.route(template)
             try:
                 key, scope = guard.key(environ.get(self._header)), guard.scope(principal)
                 body, kind = read(environ), environ.get("CONTENT_TYPE")
                 identity = guard.identity(environ, method, _target(environ), kind, body)
-                admitting = guard.admit(scope, key, identity, environ.get("HTTP_ACCEPT_ENCODING"))
+                caller = guard.caller(partial(_header, environ), method, template)
+                admitting = guard.admit(scope, key, identity, caller)
                 watch.wait(key)
                 admitted = self._client._connections().drive(admitting)
                 watch.acquired(admitted)
@@ -105,8 +117,8 @@ class Idempotency:
             outer = current.set((lease,))
             try:
                 lease._enter()
-                listen_for_csrf(environ, admitted)
-                return _Response(guard, self._client, admitted).run(app, environ, start)
+                frameworks.listen(environ, admitted)
+                return _Response(guard, self._client, admitted, is_paused).run(app, environ, start)
             except BaseException:
                 guard.leave(admitted, Cause.CUT_OFF)
                 raise
@@ -149,7 +161,10 @@ class _Response:
     """The response of a handler. It is held back until it is recorded. Of one over the limit, only
     the end is."""
 
-    def __init__(self, guard: RequestGuard, client: Client, holding: Holding) -> None:
+    def __init__(
+        self, guard: RequestGuard, client: Client, holding: Holding, is_paused: bool
+    ) -> None:
+        """With ``is_paused``, nothing is stored before :meth:`resume`."""
         self._guard = guard
         self._connections = client._connections
         self._holding = holding
@@ -163,6 +178,9 @@ class _Response:
         self._rest: Iterator[bytes] = iter(())
         self._pending: Reply | None = None
         """The beginning of the response, until the lease has ended."""
+        self._is_paused = is_paused
+        self._delayed: Callable[[], Fields | Reply] = list
+        self._is_close_due = False
 
     def run(self, app: App, environ: Environ, start: Start) -> Iterable[bytes]:
         """Runs the handler. Returns the body for the server."""
@@ -181,6 +199,9 @@ class _Response:
             status = int(self._line[:3])
             self._length = declared_length(environ["REQUEST_METHOD"], status, self._fields)
             self._pending = Reply(status, self._fields, bytes(self._body))
+            # An error response may be replaced, and the application must see that.
+            is_error = retry_cause(self._pending) or joining.blocker(self._holding)
+            self._is_paused &= not (is_error or self._holding.is_response_broken)
             verdict = self._end() if has_ended or self._has_its_length() else []
             if isinstance(verdict, Reply):
                 return _answer(start, verdict)
@@ -192,6 +213,21 @@ class _Response:
             # An outer middleware may drop it instead.
             weakref.finalize(self, self._guard.leave, self._holding, Cause.UNSURE)
         return self
+
+    def resume(self) -> Fields | Reply:
+        """Stores the response if it has ended. Returns fields to add, or a replacement."""
+        self._is_paused = False
+        try:
+            return self._delayed()
+        finally:
+            if self._is_close_due:
+                self.close()
+
+    def abandon(self) -> None:
+        """Ends the lease without the response, because the application has failed after it."""
+        if self._pending is not None:
+            self._pending = None
+            self._connections().drive(self._guard.end(self._holding, Cause.CUT_OFF))
 
     def _gather(self, app: App, environ: Environ) -> bool:
         """Reads the response to its end or beyond the limit. Returns whether it has ended."""
@@ -225,6 +261,9 @@ class _Response:
         return self._conclude()
 
     def _conclude(self) -> Fields | Reply:
+        if self._is_paused:
+            self._delayed = self._conclude
+            return []
         reply, self._pending = self._pending, None
         if reply is None:
             return []
@@ -260,6 +299,10 @@ class _Response:
         return taken
 
     def close(self) -> None:
+        # A middleware that buffers the body closes it before the pause ends.
+        if self._is_paused:
+            self._is_close_due = True
+            return
         try:
             # If the client has stopped a large response, that must not make its request run again.
             self._conclude()
@@ -272,6 +315,14 @@ class _Response:
                 self._returned.close()
         finally:
             self._guard.close(self._holding)
+
+
+def _variable(header: str) -> str:
+    return "HTTP_" + header.upper().replace("-", "_")
+
+
+def _header(environ: Environ, name: str) -> str | None:
+    return environ.get(_variable(name))
 
 
 def _headers(environ: Environ) -> dict[str, str]:

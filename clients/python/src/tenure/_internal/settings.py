@@ -14,6 +14,7 @@ from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.deadline import hold_limit
 from tenure._internal.lease.ending import Ending
 from tenure._internal.receipts import visible
+from tenure._internal.value.annotations import parameters_of
 from tenure._internal.value.defaults import (
     DIAL_TIMEOUT,
     LEASE,
@@ -195,6 +196,17 @@ class Settings:
 def of_call(given: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     """The value of an option for one call of a decorated function."""
     return given(*args, **kwargs) if callable(given) else given
+
+
+def require_varying_key(action: Callable[..., Any], key: object, fingerprint: object) -> None:
+    """With a constant key, every call of a decorated function would get the first call's result."""
+    if callable(key) or callable(fingerprint) or not parameters_of(action) - {"self", "cls"}:
+        return
+    raise InvalidArgument(
+        "is constant, so all calls of this function would share one result, whatever their "
+        "arguments: pass a function of the arguments as the key or as the fingerprint",
+        "key",
+    )
 
 
 def only_for_decorator(**options: object) -> InvalidArgument:

@@ -7,21 +7,12 @@ Django has no reliable public hook for this. The logger ``django.security.csrf``
 from __future__ import annotations
 
 import functools
-import itertools
-import weakref
-from collections.abc import MutableMapping
-from typing import Any, Callable
+from typing import Any
 
-from django.core.handlers.asgi import ASGIRequest
-from django.core.handlers.base import BaseHandler
 from django.http.response import HttpResponseBase
 from django.middleware.csrf import CsrfViewMiddleware
 
 _REFUSED = "_tenure_refused_by_csrf"
-_LISTENERS = "tenure.csrf_listeners"
-_numbers = itertools.count()
-_listeners: dict[str, weakref.WeakMethod[Callable[[bool], None]]] = {}
-"""A request has only their names, because a view may copy or serialize its environ or scope."""
 
 
 def is_refusal(request: Any, response: Any) -> bool:
@@ -49,41 +40,3 @@ def mark_refusals() -> None:
         return response
 
     CsrfViewMiddleware._reject = marking
-
-
-def listen(head: MutableMapping[str, Any], listener: Callable[[bool], None]) -> None:
-    """Calls ``listener`` with :func:`is_refusal` of Django's final response to a request.
-
-    ``listener`` is a bound method, and is held weakly. ``head`` is the request's WSGI environ or
-    ASGI scope. Unlike a context variable, it reaches every thread, and does not leak into requests
-    that a handler makes itself.
-    """
-    mark_refusals()
-    _report_responses()
-    name = str(next(_numbers))
-    _listeners[name] = weakref.WeakMethod(listener, lambda _: _listeners.pop(name, None))
-    head[_LISTENERS] = f"{head.get(_LISTENERS, '')} {name}".lstrip()
-
-
-@functools.cache
-def _report_responses() -> None:
-    """A wrapper around Django sees only bytes, and no signal carries the response object."""
-    respond, respond_async = BaseHandler.get_response, BaseHandler.get_response_async
-
-    @functools.wraps(respond)
-    def reporting(self: object, request: Any) -> Any:
-        return _report(request, respond(self, request))
-
-    @functools.wraps(respond_async)
-    async def reporting_async(self: object, request: Any) -> Any:
-        return _report(request, await respond_async(self, request))
-
-    BaseHandler.get_response, BaseHandler.get_response_async = reporting, reporting_async
-
-
-def _report(request: Any, response: Any) -> Any:
-    head = request.scope if isinstance(request, ASGIRequest) else request.META
-    for name in head.get(_LISTENERS, "").split():
-        if (held := _listeners.get(name)) and (listener := held()):
-            listener(is_refusal(request, response))
-    return response

@@ -14,9 +14,11 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.http import HttpResponse, HttpResponseBase
+from django.urls import resolve
 from django.utils.module_loading import import_string
 
 from tenure import asgi, wsgi
+from tenure._internal.idempotency import reports
 from tenure._internal.idempotency.finality import require_whole
 from tenure._internal.idempotency.problem import Problem
 from tenure._internal.idempotency.request_guard import RequestGuard
@@ -27,8 +29,9 @@ from tenure._internal.receipts import drivers
 from tenure._internal.receipts.database import run_blocking
 from tenure._internal.receipts.open_transaction import is_own_statement, is_postgresql_error
 from tenure._internal.receipts.statements import WRITES, parse
-from tenure.django import csrf, principals
+from tenure.django import csrf, principals, responses
 from tenure.django.body import read_body
+from tenure.django.plain import PlainView
 from tenure.held import current
 from tenure.idempotency import Principal
 from tenure.idempotency.options import Options
@@ -57,7 +60,8 @@ class Idempotency:
     - ``database``: the alias in DATABASES, "default" by default.
     - ``schema``: the database schema of the table ``tenure_receipts``.
     - ``paths``: the path prefixes to deduplicate, by default all.
-    - Any field of :class:`tenure.idempotency.Options`.
+    - ``receipt_exclude``: patterns of paths whose views run without that transaction.
+    - Any other field of :class:`tenure.idempotency.Options`.
     """
 
     def __init__(self, get_response: Callable[[Any], Any]) -> None:
@@ -81,6 +85,7 @@ class Idempotency:
         if not isinstance(self._client, Client) or self._alias not in connections:
             raise ImproperlyConfigured(f"{SETTING} needs a tenure.Client and an alias of DATABASES")
         self._gate = RequestGuard(self._client, service, options, has_receipt=True)
+        self._checkout_gate = self._gate._without_receipt(self._client)
         self._backend = Backend(self._drive, self._transact, self._transact, self._alias, schema)
         csrf.mark_refusals()
 
@@ -91,7 +96,7 @@ class Idempotency:
         return drivers.run(connections[self._alias], work)
 
     def __call__(self, request: Any) -> Any:
-        guard, field = self._gate, request.headers.get(self._gate.options.header)
+        guard, field = self._gate, _field(request, self._gate.options.header)
         is_covered = request.path_info.startswith(self._paths) and guard.covers(
             request.method, field
         )
@@ -113,27 +118,40 @@ class Idempotency:
         if isinstance(body, bytes) and not request._read_started:
             # drf_user's copy of the request shares its stream.
             request._stream = io.BytesIO(body)
-        if guard.lets_pass(principal, field):
+        try:
+            passes = guard.lets_pass(principal, request.headers.get)
+        except Problem as problem:
+            return _response_of(guard.refusal(problem))
+        if passes:
             return self._get_response(request)
         if isinstance(body, Problem):
             return _response_of(guard.refusal(body))
         return self._serve(request, field, principal, body)
 
     def _serve(self, request: Any, field: str | None, principal: Principal, body: bytes) -> Any:
-        guard, accepted = self._gate, request.headers.get("accept-encoding")
+        template, view = _route(request)
+        is_checkout = request.method == "POST" and hasattr(view, "_tenure_checkout")
+        guard = self._checkout_gate if is_checkout else self._gate.for_target(_target(request))
+        caller = guard.caller(request.headers.get, request.method, template)
         with guard.watch() as watch:
+            watch.route(template)
             try:
                 key, scope = guard.key(field), guard.scope(principal)
                 kind = request.META.get("CONTENT_TYPE")
                 identity = guard.identity(request, request.method, _target(request), kind, body)
-                whole = WholeRequest(guard, self._backend, scope, key, identity, accepted)
+                name = scope, key, identity, caller
+                whole = WholeRequest(guard, self._backend, *name) if guard.has_receipt else None
                 watch.wait(key)
-                admitted = run_blocking(whole.admit())
+                admit = self._drive(guard.admit(*name)) if whole is None else whole.admit()
+                admitted = run_blocking(admit)
                 watch.acquired(admitted)
             except Problem as problem:
                 return _response_of(guard.refusal(problem))
             if isinstance(admitted, Reply):
                 return _response_of(admitted)
+            request._tenure_holding = admitted
+            if whole is None:
+                return self._run_plain(request, admitted, guard)
             return self._run(request, admitted, whole)
 
     def process_view(self, request: Any, view: Any, *_: object) -> None:
@@ -143,15 +161,25 @@ class Idempotency:
         if running is not None and self._alias not in getattr(view, "_non_atomic_requests", ()):
             running.expect_savepoint()
 
-    def process_exception(self, request: Any, _: Exception) -> None:
-        """Django's hook for an exception from a view. It notes the exception for the option
-        ``rollback_on_error``, and leaves the response to Django."""
+    def process_exception(self, request: Any, error: Exception) -> None:
+        """Django's hook for an exception from a view. It notes the exception, and leaves the
+        response to Django."""
         if (running := getattr(request, "_tenure_view", None)) is not None:
             running.has_raised = True
+        if (holding := getattr(request, "_tenure_holding", None)) is not None:
+            reports.note_error(holding, error)
+
+    def _run_plain(self, request: Any, holding: Holding, guard: RequestGuard) -> Any:
+        view = PlainView(self._get_response, request, holding)
+        try:
+            return self._respond(holding, view, lambda: view.run(guard, self._client))
+        except BaseException:
+            guard.leave(holding, Cause.CUT_OFF)
+            raise
 
     def _run(self, request: Any, holding: Holding, whole: WholeRequest) -> Any:
         connection = connections[self._alias]
-        view = request._tenure_view = _View(connection, self._gate.options.response_limit)
+        view = request._tenure_view = _View(holding, connection, self._gate.options.response_limit)
 
         def handle(tx: Any) -> Any:
             reply = view.run(self._get_response, request)
@@ -163,20 +191,28 @@ class Idempotency:
                 reply, view, is_rolled_back=is_rolled_back, has_raised=view.has_raised
             )
 
+        try:
+            return self._respond(holding, view, lambda: run_blocking(whole.run(holding, handle)))
+        finally:
+            self._gate.leave(holding, Cause.CUT_OFF)
+            self._gate.close(holding)
+
+    def _respond(
+        self, holding: Holding, view: _View | PlainView, run: Callable[[], Reply | None]
+    ) -> Any:
+        """``run`` runs the view, and returns what replaces its response, if anything."""
         lease = Lease(holding, self._client._connections)
         outer, is_sent = current.set((lease,)), False
         try:
             lease._enter()
             with _ignoring_disconnect():
-                replacement = run_blocking(whole.run(holding, handle))
+                replacement = run()
             is_sent = replacement is None
             return view.response if replacement is None else _response_of(replacement)
         finally:
             current.reset(outer)
-            self._gate.leave(holding, Cause.CUT_OFF)
-            self._gate.close(holding)
             if not is_sent:
-                view.discard()
+                _discard(view.response)
 
 
 class _View:
@@ -185,8 +221,8 @@ class _View:
     has_bare_writes = False
     """Without a key, Django commits each write that the view does not roll back."""
 
-    def __init__(self, connection: Any, limit: int) -> None:
-        self._connection, self._limit = connection, limit
+    def __init__(self, holding: Holding, connection: Any, limit: int) -> None:
+        self.holding, self._connection, self._limit = holding, connection, limit
         self._expects_savepoint = False
         self._rollback = ""
         """The statement that undoes all of the view's work."""
@@ -211,14 +247,13 @@ class _View:
         with self._connection.execute_wrapper(self._observe):
             response = self.response = get_response(request)
             body = self._gather() if response.streaming else response.content
-        # Django REST Framework handles exceptions within the view, and marks the response.
+        responses.note_handled_error(self.holding, response)
         self.has_raised |= getattr(response, "exception", False) is True
         self.is_broken |= self._connection.needs_rollback
         if self.has_raised:
             # Without a write, as before a redirect to a login page, the rollback has lost nothing.
             self.is_rolled_back = self._has_undone_writes
-        cookies = [("set-cookie", cookie.OutputString()) for cookie in response.cookies.values()]
-        reply = Reply(response.status_code, [*response.items(), *cookies], body)
+        reply = Reply(response.status_code, responses.fields_of(response), body)
         require_whole(request.method, reply, self._limit)
         return reply
 
@@ -250,10 +285,20 @@ class _View:
         self.response.streaming_content = itertools.chain([bytes(body)], rest)
         return bytes(body)
 
-    def discard(self) -> None:
-        """Closes the files of a response that is not sent. Its ``close`` would end the request."""
-        for close in getattr(self.response, "_resource_closers", ()):
-            close()
+
+def _discard(response: Any) -> None:
+    """Closes the files of a response that is not sent. Its ``close`` would end the request."""
+    for close in getattr(response, "_resource_closers", ()):
+        close()
+
+
+def _route(request: Any) -> tuple[str | None, object]:
+    """The template of the request's route, and its view."""
+    # A path converter may raise anything, and will do so again for the view.
+    with contextlib.suppress(Exception):
+        match = resolve(request.path_info, getattr(request, "urlconf", None))
+        return "/" + match.route.removeprefix("^"), match.func
+    return None, None
 
 
 @contextlib.contextmanager
@@ -269,6 +314,13 @@ def _ignoring_disconnect() -> Iterator[None]:
 
 def _imported(given: Any) -> Any:
     return import_string(given) if isinstance(given, str) else given
+
+
+def _field(request: Any, name: str) -> str | None:
+    """The first use of ``request.headers`` copies all headers."""
+    found: str | None = request.META.get(wsgi._variable(name))
+    # Outer middleware may have replaced them.
+    return request.headers.get(name) if "headers" in vars(request) else found
 
 
 def _target(request: Any) -> bytes:

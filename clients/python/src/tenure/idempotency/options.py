@@ -80,10 +80,9 @@ class Options:
     value. A larger response that would otherwise be stored is only sent, and its retry gets the
     error ``response_not_kept`` without running the handler. If the middleware runs the handler in a
     SQL transaction, a larger success is instead rolled back and replaced with 500."""
-    unstored_headers: Collection[str] = ("set-cookie",)
-    """The response headers that are not stored, and so are missing from a replay, in addition to
-    ``Date`` and hop-by-hop headers. The default is ``Set-Cookie``, because a replay could restore a
-    session that has ended. Your list replaces that default."""
+    unstored_headers: Collection[str] = ()
+    """Further response headers that are not stored, and so are missing from a replay. ``Date``,
+    hop-by-hop headers and ``Set-Cookie`` are never stored."""
     store: Callable[[Reply], bool] | None = None
     """Decides from the whole response whether to store it, instead of ``stores``. For a body over
     ``response_limit``, ``stores`` still decides. If the middleware runs the handler in a SQL
@@ -145,7 +144,9 @@ class Options:
     Python's exit hooks."""
     allow_anonymous: bool = False
     """Whether a request without a principal (an authenticated user) goes to the application without
-    deduplication, even if it has a key. By default it gets 403, or 400 if it has no key."""
+    deduplication, even if it has a key. By default it gets 403, or 400 if it has no key. A request
+    with both a key and an ``Authorization`` header gets 401 instead, unless the principal function
+    returns :data:`ANONYMOUS`."""
     exclude: Collection[str] = ()
     """Patterns of paths that go straight to the application, without deduplication. A pattern must
     match the whole path as the client sent it, without the query. ``*`` matches any characters,
@@ -156,6 +157,14 @@ class Options:
     middleware with ``receipt``."""
     on_error: Ending | None = None
     """How the lease ends after an exception, a 429, or a 5xx other than 504: "release", "abandon"
-    or "keep", as for ``once``. By default the record is deleted, unless an earlier attempt may have
-    run or the scope is manual. Set "abandon" if a handler checks ``may_have_run`` before it repeats
-    a side effect. "release" lets a retry repeat a side effect even in a manual scope."""
+    or "keep", as for ``once``. By default the record is deleted, unless the handler has read
+    ``may_have_run``, an earlier attempt may have run, or the scope is manual. "release" lets a
+    retry repeat a side effect even in a manual scope."""
+    any_host: bool = False
+    """Whether a retry gets the stored response under any host name. By default it gets 422 if its
+    ``X-Forwarded-Host`` or ``Host`` names another host than the first request's. Set this option if
+    one site has several names."""
+    receipt_exclude: Collection[str] = ()
+    """Patterns of paths, as in ``exclude``, that are deduplicated without a whole-request receipt.
+    Their handlers run in no transaction of the middleware, and never on ``fallback``. Use this for
+    a route that calls a slow service, and protect its writes with the lease's ``transaction``."""

@@ -2,7 +2,8 @@
 
 The attributes are ``http-response`` (the version of this format), ``status``, and either ``fields``
 or ``not-kept``. ``fields`` has a line ``name: value`` for each header field, in order. ``not-kept``
-is the reason why a response was not stored.
+is the reason why a response was not stored. The last line of ``fields`` may be ``tenure-host``, the
+host name of the request. The proxy also writes ``tenure-path``. Neither is part of the response.
 """
 
 from __future__ import annotations
@@ -29,6 +30,8 @@ OF_ONE_MESSAGE = (
 )
 """Header fields that are not stored, because a replay is another message on another connection."""
 
+_HOST = "tenure-host"
+_OF_THE_REQUEST = (_HOST, "tenure-path")
 _TYPE = re.compile(r"[!-~]([\t -~]{0,253}[!-~])?")
 _LINE = re.compile(r"([!#$%&'*+.^_`|~0-9a-z-]+): ([\t -~\x80-\xff]*)\n")
 
@@ -52,11 +55,12 @@ class Reply:
         return self.fields + length
 
 
-def write(reply: Reply, left_out: Collection[str]) -> Payload:
-    """The payload for a response, without the fields named in ``left_out``."""
+def write(reply: Reply, left_out: Collection[str], host: str | None = None) -> Payload:
+    """The payload for a response, without its cookies and the fields named in ``left_out``."""
     fields = [(name.lower(), value) for name, value in reply.fields]
     named = ",".join(value for name, value in fields if name == "connection").split(",")
-    dropped = {name.strip().lower() for name in (*OF_ONE_MESSAGE, *named, *left_out)}
+    unstored = (*OF_ONE_MESSAGE, *_OF_THE_REQUEST, "set-cookie", *named, *left_out)
+    dropped = {name.strip().lower() for name in unstored}
     types = [value for name, value in fields if name == "content-type"]
     kind = types[0] if len(types) == 1 and _TYPE.fullmatch(types[0]) else None
     if kind is not None:
@@ -68,6 +72,8 @@ def write(reply: Reply, left_out: Collection[str]) -> Payload:
     text = "".join(lines)
     if len(text.encode()) > FIELDS_BYTES:
         return mark(reply.status, "fields-too-large")
+    if host is not None:
+        text += f"{_HOST}: {host}\n"
     return Payload(reply.body, kind, {**_form(reply.status), "fields": text})
 
 
@@ -99,4 +105,10 @@ def read(payload: Payload) -> Reply | int | None:
     if set(attributes) != {"fields"} or _LINE.sub("", attributes["fields"]):
         return None
     kind = [] if payload.type is None else [("content-type", payload.type)]
-    return Reply(int(status), kind + _LINE.findall(attributes["fields"]), payload.body)
+    fields = [it for it in _LINE.findall(attributes["fields"]) if it[0] not in _OF_THE_REQUEST]
+    return Reply(int(status), kind + fields, payload.body)
+
+
+def host_in(payload: Payload) -> str | None:
+    """The host name of the request that has stored a response, if it had one."""
+    return dict(_LINE.findall(payload.attributes.get("fields", ""))).get(_HOST)

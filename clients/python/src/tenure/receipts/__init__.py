@@ -17,7 +17,7 @@ from tenure._internal.receipts.dialects import dialect_of
 from tenure._internal.receipts.ledger import Ledger
 from tenure._internal.receipts.request import keep_writes
 from tenure.codec import Codec, Json
-from tenure.commands import Duration, Key, key_text, seconds
+from tenure.commands import Duration, Key, action_key, seconds
 from tenure.errors import InvalidArgument
 from tenure.receipts.adapter import Adapter, AsyncAdapter, CommitHook, Rows, T
 
@@ -69,7 +69,7 @@ def transaction(
     must then commit it. :meth:`tenure.Held.transaction` shares these receipts, and describes the
     other options.
     """
-    name = protocol.Name(scope, key_text(key), step)
+    name = protocol.Name(scope, action_key(key), step)
     protocol.check_name(name, fingerprint)
     codec = protocol.codec_of(body, codec, returns, Json())
     work: drivers.Work[T] = protocol.Transaction(
@@ -109,7 +109,7 @@ async def atransaction(
     on an AsyncSession, and you must then commit it. :meth:`tenure.Held.transaction` describes the
     other options.
     """
-    name = protocol.Name(scope, key_text(key), step)
+    name = protocol.Name(scope, action_key(key), step)
     protocol.check_name(name, fingerprint)
     codec = protocol.codec_of(body, codec, returns, Json())
     work: drivers.Work[T] = protocol.Transaction(

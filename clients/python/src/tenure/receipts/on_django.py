@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import weakref
 from collections.abc import Sequence
 from typing import Any, Callable
 
 import django
 from django.conf import settings
-from django.core.signals import request_finished
 from django.db import connections, transaction
 
 from tenure._internal.receipts.database import (
@@ -18,11 +16,10 @@ from tenure._internal.receipts.database import (
     warn_of_other_database,
 )
 from tenure._internal.receipts.django_transactions import is_open, transaction_of
-from tenure._internal.receipts.open_transaction import OpenTransaction
+from tenure._internal.receipts.open_transaction import Block, OpenTransaction
 from tenure._internal.receipts.statements import is_write
 from tenure.receipts.adapter import Adapter, CommitHook, Rows, T
 
-_HOOKS = "_tenure_hooks"
 _IN_RECEIPT = "_tenure_in_receipt"
 
 
@@ -85,17 +82,21 @@ class Django(Adapter):
         return is_open(self._connection)
 
     def watch(self, hook: CommitHook) -> None:
-        # Django has no hook for a rollback, but it drops this one, also when the connection closes.
-        self._connection.on_commit(lambda: hook.committed(self._connection))
-        vars(self._connection).setdefault(_HOOKS, weakref.WeakSet()).add(hook)
-        request_finished.connect(_end_request)
+        connection, joined = self._connection, transaction_of(self._connection)
+        assert joined is not None
+        joined.add_writer(_Receipt(hook))
+        joined.on_end(lambda done: hook.committed(connection) if done else hook.rolled_back())
 
 
-def _end_request(**_: object) -> None:
-    """A hook that will never run can stay alive, as in the traceback of an earlier hook."""
-    for connection in connections.all(initialized_only=True):
-        for hook in list(vars(connection).pop(_HOOKS, ())):
-            hook.rolled_back()
+class _Receipt(Block):
+    """Learns of the rollback of a savepoint around a receipt."""
+
+    def __init__(self, hook: CommitHook) -> None:
+        super().__init__()
+        self._hook = hook
+
+    def undone(self, transaction: OpenTransaction) -> None:
+        self._hook.rolled_back()
 
 
 def has_open_transaction() -> bool:

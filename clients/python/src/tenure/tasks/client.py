@@ -14,11 +14,20 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar, overload
 
 from tenure._internal.call import operations
+from tenure._internal.lease import obstacles
 from tenure._internal.lease.action import Action
 from tenure._internal.lease.ending import Ending
 from tenure._internal.lease.withdrawal import or_withdraw
 from tenure._internal.lock.waiter import HolderWatch, Locking
-from tenure._internal.settings import Given, Keyed, Settings, Text, of_call, only_for_decorator
+from tenure._internal.settings import (
+    Given,
+    Keyed,
+    Settings,
+    Text,
+    of_call,
+    only_for_decorator,
+    require_varying_key,
+)
 from tenure._internal.value.defaults import LEASE, WAIT
 from tenure.answers import (
     Abandoned,
@@ -47,6 +56,7 @@ from tenure.commands import (
     Extend,
     Key,
     Release,
+    action_key,
     key_text,
     milliseconds,
     new_attempt,
@@ -175,7 +185,7 @@ class AsyncClient(Settings):
         ``OutcomeUnknown.attempt``, to get that call's lease back if it still holds the record.
         """
         command = Acquire(
-            scope, key, lease, ttl, fingerprint=fingerprint, attempt=attempt or new_attempt()
+            scope, action_key(key), lease, ttl, None, fingerprint, None, attempt or new_attempt()
         )
         limits = self._cluster.limits(timeout, wait)
         call = operations.acquire(self._cluster, command, limits)
@@ -368,8 +378,8 @@ class AsyncClient(Settings):
     ) -> Entering:
         """Acquires the lease on a record, for use as a context manager. Inside the block, the
         client extends the lease with heartbeats. Call the lease's ``complete`` there to store a
-        result: a normal exit without a result deletes the record, unless you called ``keep``,
-        committed a receipt or lost the lease.
+        result: a normal exit without a result deletes the record, unless you called ``keep`` or
+        committed a receipt. If the lease was lost, that exit raises :class:`LeaseLost`.
 
         Raises :class:`AlreadyComplete`, with the stored result, if the action has already
         completed. Raises :class:`AlreadyInProgress` if another caller still holds the lease after
@@ -385,18 +395,23 @@ class AsyncClient(Settings):
           crash, gets its own lease back if that attempt still holds the record.
         - ``on_error``: what happens if the block raises. "release" deletes the record, "abandon"
           ends the lease so that the next holder sees ``may_have_run``, and "keep" lets the lease
-          expire. The default is to release, but to abandon if an earlier run may have had its side
-          effect, or the scope's takeover policy is manual. An interrupt or a cancellation never
-          releases, nor does an error after a committed receipt. :class:`Unsure`, ``keep()`` and a
-          lost lease override this option, and let the lease expire.
+          expire. The default is to release, but to abandon if the block has read ``may_have_run``,
+          an earlier run may have had its side effect, or the scope's takeover policy is manual. An
+          interrupt or a cancellation never releases, nor does an error after a committed receipt.
+          :class:`Unsure`, ``keep()`` and a lost lease override this option, and let the lease
+          expire.
         """
         given = Given(lease=lease, ttl=ttl, wait=wait, timeout=timeout, on_error=on_error)
         options = self._options(given)
-        return Entering(self._lease((scope, key_text(key), fingerprint), attempt, options))
+        return Entering(self._lease((scope, action_key(key), fingerprint), attempt, options))
 
     async def _lease(self, name: Name, attempt: str | None, options: Options) -> AsyncLease:
         run = Run(self._keeper, {}, name, attempt, options)
-        answer = await self._connections().drive(run.acquire())
+        try:
+            answer = await self._connections().drive(run.acquire())
+        except TenureError as error:
+            obstacles.note(error)
+            raise
         if isinstance(answer, Replay):
             self._cluster.happened("replayed", name[0])
             raise AlreadyComplete(answer)
@@ -524,7 +539,8 @@ class AsyncClient(Settings):
 
         With ``fn``, the call returns :class:`Ran` or :class:`Replayed`, whose ``value`` is the
         result. Without ``fn``, it returns a decorator. The decorated function returns the result
-        itself, and ``key``, ``fingerprint`` and ``attempt`` may be functions of its arguments.
+        itself, and ``key``, ``fingerprint`` and ``attempt`` may be functions of its arguments. If
+        it has parameters, ``key`` or ``fingerprint`` must be one.
 
         The client holds a lease while ``fn`` runs, and extends it with heartbeats. ``fn`` can still
         run twice, for example after a crash, or a pause or outage that outlasts the lease. The
@@ -532,11 +548,11 @@ class AsyncClient(Settings):
 
         If ``fn`` raises, the exception propagates and nothing is stored. By default the record is
         deleted, and the next caller runs ``fn`` again. After a cancellation, an interrupt, a
-        takeover, a resumed attempt, a committed receipt or the end of ``max_hold``, the lease is
-        abandoned instead, so the next holder sees ``may_have_run``. After :class:`Unsure` or
-        ``keep()``, or if an asyncio cancellation leaves ``fn`` running in a thread, the lease is
-        left to expire. In a manual scope the record stays by default, and later calls raise
-        :class:`AlreadyInProgress` until an operator resolves it.
+        takeover, a resumed attempt, a committed receipt or the end of ``max_hold``, or if ``fn``
+        has read ``may_have_run``, the lease is abandoned instead, so the next holder sees
+        ``may_have_run``. After :class:`Unsure` or ``keep()``, or if an asyncio cancellation leaves
+        ``fn`` running in a thread, the lease is left to expire. In a manual scope the record stays
+        by default, and later calls raise :class:`AlreadyInProgress` until an operator resolves it.
 
         Raises :class:`AlreadyInProgress` if another caller is running the action,
         :class:`FingerprintMismatch` if the key was completed for a different request, and
@@ -603,9 +619,11 @@ class AsyncClient(Settings):
         if fn is not None:
             if callable(key) or callable(fingerprint) or callable(attempt):
                 raise only_for_decorator(key=key, fingerprint=fingerprint, attempt=attempt)
-            return self._once((scope, key_text(key), fingerprint), attempt, fn, checked)
+            return self._once((scope, action_key(key), fingerprint), attempt, fn, checked)
 
         def decorate(action: Callable[..., Awaitable[Any]]) -> Callable[..., Any]:
+            require_varying_key(action, key, fingerprint)
+
             # An annotation may name a class that is defined after the function.
             @functools.cache
             def options() -> Options:
@@ -614,7 +632,7 @@ class AsyncClient(Settings):
             @functools.wraps(action)
             async def run(*args: Any, **kwargs: Any) -> Any:
                 printed, tried = of_call(fingerprint, args, kwargs), of_call(attempt, args, kwargs)
-                name = (scope, key_text(of_call(key, args, kwargs)), printed)
+                name = (scope, action_key(of_call(key, args, kwargs)), printed)
                 call = functools.partial(action, *args, **kwargs)
                 return (await self._once(name, tried, call, options())).value
 
@@ -665,7 +683,7 @@ class AsyncClient(Settings):
     ) -> Consumed:
         """Runs ``action`` for a queue's message, unless it has already completed for this scope and
         key. When the call returns, the message is done: acknowledge it. The action's value is
-        ignored, and :func:`current_lease` returns its lease.
+        ignored, except that the call waits for a future. :func:`current_lease` returns its lease.
 
         Unlike :meth:`once`, the call waits through another caller's lease, an outage and every
         refusal of the cluster, so that these never use up the message's delivery attempts. ``wait``
@@ -687,7 +705,7 @@ class AsyncClient(Settings):
         """
         given = Given(lease=lease, ttl=ttl, timeout=timeout, on_error=on_error, max_hold=max_hold)
         limit = math.inf if wait is None or wait == math.inf else seconds(wait, "wait")
-        name, drive = (scope, key_text(key), fingerprint), self._connections().drive
+        name, drive = (scope, action_key(key), fingerprint), self._connections().drive
         call = Consumption(self._keeper, name, self._options(given), limit)
         while True:
             with self._cluster.watch("once", scope, name[1]) as watch:
@@ -718,6 +736,7 @@ class AsyncClient(Settings):
         action: Callable[[Item], Awaitable[T]],
         *,
         together: Literal[False] = ...,
+        independent: bool = ...,
         lease: Duration = ...,
         ttl: Duration | None = ...,
         fingerprint: Callable[[Item], str | None] | None = ...,
@@ -754,6 +773,7 @@ class AsyncClient(Settings):
         action: Callable[[Any], Awaitable[Any]],
         *,
         together: bool = False,
+        independent: bool = False,
         lease: Duration = LEASE,
         ttl: Duration | None = None,
         fingerprint: Callable[[Any], str | None] | None = None,
@@ -768,11 +788,15 @@ class AsyncClient(Settings):
         raises or the process dies, a later call runs that item again, unless the scope's takeover
         policy is manual. The requests to the cluster are batched.
 
-        The action runs for one new item at a time, in order, and a failure does not stop the later
-        items. Items with the same key run once. An item does not start if its lease was lost. With
-        ``together=True``, the action is called once with the list of all new items, and returns a
-        list with one result per item, or None to store None for each. A list of another length
-        completes all the items without results. If the action raises, all the items fail,
+        The action runs for one new item at a time, in order. After an item that has failed or is in
+        progress elsewhere, no further item starts, and the rest are :class:`Busy`. A mismatch, an
+        invalid key or an unrecorded result does not stop them. Pass ``independent=True`` to
+        continue in any case, if the items may take effect out of order. Items with the same key run
+        once. An item does not start if its lease was lost.
+
+        With ``together=True``, the action is called once with the list of all new items, and
+        returns a list with one result per item, or None to store None for each. A list of another
+        length completes all the items without results. If the action raises, all the items fail,
         ``on_error`` is ignored, and their next holders see ``may_have_run``.
 
         Returns one outcome per item: :class:`Ran`, :class:`Replayed`, :class:`NotKept`,
@@ -791,7 +815,7 @@ class AsyncClient(Settings):
         )
         entries = [Entry(item, key, fingerprint) for item in items]
         many, connections = (
-            Many(self._keeper, scope, entries, options, together),
+            Many(self._keeper, scope, entries, options, together, independent),
             self._connections(),
         )
         try:

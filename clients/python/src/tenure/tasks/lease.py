@@ -7,6 +7,7 @@ import contextlib
 import inspect
 import math
 from collections.abc import Awaitable, Coroutine, Generator
+from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Callable, Literal, cast
 
 from tenure._internal.call.steps import Call, T
@@ -19,7 +20,7 @@ from tenure._internal.lease.hold import Holding
 from tenure.answers import Abandoned, Completed, Payload, Released
 from tenure.commands import Duration
 from tenure.errors import LeaseLost
-from tenure.held import Held, current
+from tenure.held import Held, current, keeping_while_pending
 
 
 class AsyncLost(asyncio.Event):
@@ -99,8 +100,9 @@ class AsyncLease(Held):
     blocked.
 
     Call :meth:`complete` to store a result. Otherwise, a normal exit deletes the record, unless you
-    called :meth:`keep`, committed a receipt with this lease, or lost the lease. After an exception,
-    the ``on_error`` option of :meth:`AsyncClient.lease` applies.
+    called :meth:`keep` or committed a receipt with this lease. If the lease was lost, such an exit
+    raises :class:`LeaseLost`. After an exception, the ``on_error`` option of
+    :meth:`AsyncClient.lease` applies.
     """
 
     if TYPE_CHECKING:
@@ -179,6 +181,8 @@ class AsyncLease(Held):
             self._holding.leave(cause)
         else:
             await self._connections().drive(self._holding.end(cause))
+        if error is None:
+            self._holding.raise_if_lost()
 
 
 async def _result(task: asyncio.Task[T]) -> T:
@@ -209,10 +213,13 @@ async def act(leases: tuple[Held, ...], action: Callable[[], Any], writes: Actio
     try:
         with writes:
             value, lease = action(), leases[0]._holding.time
-            if inspect.isawaitable(value):
+            if inspect.isawaitable(value) or isinstance(value, Future):
                 is_limited = lease.hold_until < math.inf
                 with CancelOnLoss(lease) if is_limited else contextlib.nullcontext():
-                    value = await value
+                    value = await value if inspect.isawaitable(value) else value
+                    if isinstance(value, (Future, asyncio.Future)):
+                        with keeping_while_pending(value, leases):
+                            value = await asyncio.wrap_future(value)
             await writes.aflush()
         return value
     finally:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from typing import Callable
 
 from tenure._internal.call.task_connections import Connections
-from tenure._internal.lock.waiter import HeldLock, LockCall, Locking, raise_if_lost
+from tenure._internal.lock.waiter import HeldLock, LockCall, Locking
 from tenure.tasks.lease import AsyncLease, AsyncLost, CancelOnLoss
 
 
@@ -31,24 +31,24 @@ async def locked(
     locking: Locking, connections: Callable[[], Connections]
 ) -> AsyncIterator[AsyncLock]:
     """Holds a lock during its block."""
-    with locking.manager.cluster.watch("lock", locking.scope, locking.key) as watch:
-        with contextlib.closing(LockCall(locking)) as call:
-            holding = await connections().drive(call.acquire())
-            lease = await AsyncLease(holding, connections).__aenter__()
-            try:
-                call.begin_block()
-                watch.acquired(holding)
-                with CancelOnLoss(holding.time):
-                    yield AsyncLock(lease, locking.key)
-                for session in call.sessions_to_flush():
-                    await session.aflush()
-                watch.acted("ran")
-            except BaseException as error:
-                if not call.keep_for_transaction(error):
-                    await lease.__aexit__(None, error, None)
-                raise
-            if call.keep_for_transaction(None):
-                lease.check()
-            else:
-                await lease.__aexit__(None, None, None)
-        raise_if_lost(holding)
+    watching = locking.manager.cluster.watch("lock", locking.scope, locking.key)
+    with watching as watch, contextlib.closing(LockCall(locking)) as call:
+        holding = await connections().drive(call.acquire())
+        lease = await AsyncLease(holding, connections).__aenter__()
+        try:
+            await call.areload_entities()
+            call.begin_block()
+            watch.acquired(holding)
+            with CancelOnLoss(holding.time):
+                yield AsyncLock(lease, locking.key)
+            for session in call.sessions_to_flush():
+                await session.aflush()
+            watch.acted("ran")
+        except BaseException as error:
+            if not call.keep_for_transaction(error):
+                await lease.__aexit__(None, error, None)
+            raise
+        if call.keep_for_transaction(None):
+            lease.check()
+        else:
+            await lease.__aexit__(None, None, None)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import threading
+from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Callable, cast
 
 from tenure import clock
@@ -16,7 +18,7 @@ from tenure._internal.lease.hold import Holding
 from tenure._internal.lease.signals import SignalSafe
 from tenure.answers import Abandoned, Completed, Payload, Released
 from tenure.commands import Duration
-from tenure.held import Held, current
+from tenure.held import Held, current, keeping_while_pending
 
 
 class Lost(threading.Event):
@@ -53,10 +55,11 @@ class Lease(Held, SignalSafe):
     heartbeats extend the lease only inside the block.
 
     Call :meth:`complete` to store a result. Otherwise, a normal exit deletes the record, unless you
-    called :meth:`keep`, committed a receipt with this lease, or lost the lease. After an exception,
-    the ``on_error`` option of :meth:`Client.lease` applies. If the cluster is unreachable on exit,
-    the exit raises nothing. The client retries a failed ``complete`` in the background, and also a
-    release or abandon unless you passed your own ``attempt``.
+    called :meth:`keep` or committed a receipt with this lease. If the lease was lost, such an exit
+    raises :class:`LeaseLost`. After an exception, the ``on_error`` option of :meth:`Client.lease`
+    applies. If the cluster is unreachable on exit, the exit raises nothing. The client retries a
+    failed ``complete`` in the background, and also a release or abandon unless you passed your own
+    ``attempt``.
 
     The lease belongs to the process that entered the block. A forked child that leaves the block
     changes nothing.
@@ -122,6 +125,8 @@ class Lease(Held, SignalSafe):
     def _exit(self, error: BaseException | None) -> None:
         self._is_entered = False
         self._connections().drive(self._holding.end(cause_of(error)))
+        if error is None:
+            self._holding.raise_if_lost()
 
 
 def act(leases: tuple[Held, ...], action: Callable[[], Any], writes: Action) -> Any:
@@ -131,8 +136,20 @@ def act(leases: tuple[Held, ...], action: Callable[[], Any], writes: Action) -> 
     try:
         with writes:
             value = action()
+            if isinstance(value, Future):
+                with keeping_while_pending(value, leases):
+                    value = value.result()
+            elif isinstance(value, asyncio.Future):
+                with keeping_while_pending(value, leases):
+                    value = _result_of_task(value)
             writes.flush()
         return value
     finally:
         current.reset(outer)
         blocks.around.reset(enclosing)
+
+
+def _result_of_task(task: asyncio.Future[Any]) -> Any:
+    if not task.done():
+        raise TypeError("the action returned a pending task: await it, with tenure.AsyncClient")
+    return task.result()

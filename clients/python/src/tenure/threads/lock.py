@@ -11,7 +11,7 @@ from typing import Any, Callable
 from tenure._internal.call.thread_connections import Connections
 from tenure._internal.call.trace import UNWATCHED
 from tenure._internal.lease.signals import SignalSafe
-from tenure._internal.lock.waiter import HeldLock, LockCall, Locking, raise_if_lost
+from tenure._internal.lock.waiter import HeldLock, LockCall, Locking
 from tenure._internal.receipts.lifetime import current_task
 from tenure.once import refuse_unstarted
 from tenure.threads.lease import Lease, Lost
@@ -57,6 +57,11 @@ class Locked(SignalSafe, contextlib.AbstractContextManager[Lock]):
             holding = self._connections().drive(acquiring)
             self._lease = Lease(holding, self._connections)
             self._lease._enter()
+            try:
+                call.reload_entities()
+            except Exception as error:
+                self._end(error)
+                raise
             call.begin_block()
             self._traced.acquired(holding)
             return Lock(self._lease, locking.key)
@@ -80,8 +85,6 @@ class Locked(SignalSafe, contextlib.AbstractContextManager[Lock]):
     def _end(self, error: BaseException | None) -> None:
         if not self._call.keep_for_transaction(error):
             self._lease._exit(error)
-            if error is None:
-                raise_if_lost(self._lease._holding)
         elif error is None:
             self._lease.check()
 

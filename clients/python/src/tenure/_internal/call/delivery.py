@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from typing import Any, Callable, NamedTuple
 
 from tenure import clock
-from tenure._internal.call import handshake
-from tenure._internal.call.home import LEASE_PART, OWN_TIMEOUT, PROBE
+from tenure._internal.call import handshake, large_payload
+from tenure._internal.call.home import LEASE_PART, PROBE
 from tenure._internal.call.http1 import Response
 from tenure._internal.call.liveness import Liveness
 from tenure._internal.call.route import Address, Route
@@ -435,7 +435,8 @@ class _Delivery:
         After its own timeout it names the same leader, or none if it is cut off, and a retry would
         take as long again."""
         named = response.headers.get("x-tenure-leader", "").lower()
-        has_lost = named != self._home_leader if named else self._home_cost < OWN_TIMEOUT
+        is_timeout = response.headers.get("x-tenure-timed-out") == "true"
+        has_lost = named != self._home_leader if named else not is_timeout
         return this.is_home and self._may_retry_home and has_lost
 
     def _leave_home(self) -> None:
@@ -639,10 +640,14 @@ except (KeyError, TypeError):
     _chunks = _ENCODER.iterencode
 
 
+def _to_json(body: dict[str, Any]) -> bytes:
+    return "".join(_chunks(body, False)).encode()
+
+
 def encode(body: dict[str, Any]) -> bytes:
     """The JSON of a request."""
     try:
-        encoded = "".join(_chunks(body, False)).encode()
+        encoded = large_payload.dumps(body, _to_json)
     except (TypeError, ValueError) as error:
         raise InvalidArgument(f"it cannot be encoded as JSON in UTF-8: {error}") from error
     if len(encoded) > BODY_BYTES:

@@ -22,8 +22,6 @@ SEARCH_GAP = 10.0
 """The maximum seconds after a search that has found nothing."""
 RELAPSE = 10.0
 """A node that fails within this many seconds of its return has kept failing."""
-OWN_TIMEOUT = 2.9
-"""Just under a node's default request timeout, in seconds."""
 LEASE_PART = 5
 """An extend waits for the node for at most this part of its lease, the search included. The rest
 must last for a new connection to a far leader."""

@@ -7,11 +7,12 @@ whole and have a size limit.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
+
+from tenure._internal.call import large_payload
 
 HEAD_BYTES = 64 * 1024
 """Most bytes of an answer's head."""
@@ -38,7 +39,7 @@ class Response:
         """The JSON object in the body. It is empty if there is none."""
         if self.parsed is None:
             try:
-                value = json.loads(self.body.decode())
+                value = large_payload.loads(self.body)
             except (ValueError, RecursionError):
                 value = None
             self.parsed = value if isinstance(value, dict) else {}
@@ -124,8 +125,8 @@ class Reader:
         else:
             ended = len(self._bytes) >= head.length
             if ended:
-                self._body = self._bytes[: head.length]
-                del self._bytes[: head.length]
+                self._body, self._bytes = self._bytes, self._bytes[head.length :]
+                del self._body[head.length :]
         if max(len(self._bytes), len(self._body), head.length or 0) > BODY_BYTES:
             raise NotHttp(f"the response is longer than {BODY_BYTES} bytes")
         if ended:

@@ -31,6 +31,7 @@ from tenure._internal.call.delivery import (
 )
 from tenure._internal.call.http1 import Response
 from tenure._internal.call.lanes import lock_wait_room
+from tenure._internal.call.large_payload import text_unless_large
 from tenure._internal.call.steps import Call, Kind, Send
 from tenure._internal.call.turns import Turns
 from tenure._internal.value.defaults import REQUEST_WAIT_MAX
@@ -222,7 +223,8 @@ def _command(
     is_bulk: bool = False,
 ) -> Call[Any]:
     """Sends a command. :func:`settle` takes only an answer of its own kind."""
-    (op, kind), body, route = _OPS[type(command)], command.body(), cluster.route
+    (op, kind), route = _OPS[type(command)], cluster.route
+    body = command._body(text_unless_large) if isinstance(command, Complete) else command.body()
     is_lock = type(command) is AcquireLock
     if isinstance(command, Acquire):
         if command.holder is None:

@@ -23,8 +23,6 @@ SLOW_DIAL = 0.25
 """The minimum seconds after which a dial is slow."""
 DIAL_GROWTH = 2.5
 """After a dial was aborted, the next dials get this multiple of its age."""
-SLOW_DIAL_TIMEOUTS = 4
-"""How many dial timeouts a dial gets while responses are slow."""
 GAP_MIN, GAP_MAX = 0.05, 1.0
 """The limits of the seconds between two questions. The gap grows with the age of the request."""
 SILENCE = 0.4
@@ -68,7 +66,7 @@ class Peer:
     target: Target | None = None
     dialled_at = math.inf
     """When its dial began, and afterwards when it last responded."""
-    slow_after: float | None = None
+    slow_after = 0.0
     """The seconds after which its dial is slow, by what was known when the dial began."""
 
 
@@ -109,7 +107,7 @@ class Overdue:
     def dialling(self, peer: Peer, address: Address, socket_address: object) -> None:
         """Notes the start of a dial. If the peer has a target already, that one has failed."""
         peer.dialled_at = clock.monotonic()
-        peer.slow_after = max(self._min_dial, 2 * self._setups.get(address, 0.0)) or None
+        peer.slow_after = max(self._min_dial, 2 * self._setups.get(address, 0.0))
         if peer.target is not None:
             peer.target.overdue_at = peer.dialled_at
         known = self._targets.setdefault(address, {})
@@ -166,22 +164,13 @@ class Overdue:
             return send.socket_address == target.socket_address
         return target.overdue_at == -math.inf or not self._has_alternative(target)
 
-    def dial_limit(self) -> float:
-        """The seconds that a dial may take. If responses are slow, so is each step of a dial, and
-        one must get to finish. A client with a region aborts no dial, so it needs the timeout."""
-        is_slow = self.after == OVERDUE_MAX and not self._cluster.route.home.region
-        return self._cluster.dial_timeout * (SLOW_DIAL_TIMEOUTS if is_slow else 1)
-
     def look_at_dial(self, send: Send, peer: Peer) -> float | NoAnswer:
         """Decides about a dial that has not got its first response yet."""
         now, address = clock.monotonic(), send.address
         age = now - peer.dialled_at
         if peer.target is None:
             return GAP_MIN
-        # Asking the only address again helps only behind a balancer, so a first dial gets longer.
-        first = 0.0 if self._has_others(peer.target) else SILENCE
-        usual = first if peer.slow_after is None else peer.slow_after
-        usual = min(usual, self._cluster.dial_timeout - GAP_MIN)
+        usual = min(peer.slow_after, self._cluster.dial_timeout - GAP_MIN)
         if age < (slow := max(self.dial_after, usual)):
             return slow - age
         peer.target.overdue_at = now

@@ -482,7 +482,7 @@ class Connections:
         bundle, address = request.bundle, request.bundle.address
         if (stalled := clock.monotonic() - bundle.began) > STALL:
             request.delay(stalled)
-        limit = self._cluster.overdue.dial_limit()
+        limit = self._cluster.dial_timeout
         request.until = min(bundle.until, clock.monotonic() + limit)
         request.look_at = min(request.look_at, request.until)
         self._watch(min(self._sweep_at, request.look_at))

@@ -243,7 +243,7 @@ class Connections:
 
     def _dial_patience(self, send: Send, peer: Peer, until: float) -> Patience:
         overdue = self._cluster.overdue
-        limit = clock.monotonic() + overdue.dial_limit()
+        limit = clock.monotonic() + self._cluster.dial_timeout
         look = partial(overdue.look_at_dial, send, peer)
         return Patience(min(until, limit), overdue.dial_after, look)
 

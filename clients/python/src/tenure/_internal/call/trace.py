@@ -17,6 +17,9 @@ class Watch:
     """Receives the progress of one call or request, and ignores it. An instrumented client uses
     the subclass in :mod:`tenure.opentelemetry`. No method raises."""
 
+    def route(self, template: str | None) -> None:
+        """The request is for the route with this template, if that is known."""
+
     def wait(self, key: str) -> None:
         """The call begins to acquire its key."""
 

@@ -5,24 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import functools
-import re
-import sys
-from collections import UserDict
 from collections.abc import Awaitable, Iterator, MutableMapping
 from typing import Any, Callable
 
 from tenure._internal.idempotency.finality import require_whole
+from tenure._internal.idempotency.routers import WRAP_SEND, Message, Send
 from tenure._internal.lease.ending import chain_of
 from tenure._internal.receipts.lifetime import after_response, current_task
 from tenure._internal.receipts.request import may_write_elsewhere
 from tenure.errors import ReceiptError
 from tenure.idempotency.stored import Reply
 
-Message = MutableMapping[str, Any]
-Send = Callable[[Message], Awaitable[None]]
-
-_HELD = "tenure.held_back"
 _HAND_OVER = 100
 """In how many turns of the event loop inner middleware passes a finished response on, if it runs
 the router in another task."""
@@ -58,8 +51,6 @@ class HeldBack:
         self._outer_scope: Message = {}
         self.scope: Message = {}
         """The scope that the application has, once it runs."""
-        self.has_raised = False
-        """Whether Starlette has looked for an exception handler before the response began."""
         self.is_used = False
         """Whether the application has asked for the request's transaction."""
 
@@ -104,13 +95,10 @@ class HeldBack:
         state = self._outer_scope.setdefault("state", {})
         state["transaction"] = tx
         self._state = _WatchedState(state, self._note_use)
-        watched = self.scope = _WatchedScope(self._outer_scope, state=self._state)
-        watched.on_exception, watched[_HELD] = self._note_exception, self
-        if "starlette.middleware.exceptions" in sys.modules:
-            _follow_routers()
+        self.scope = {**self._outer_scope, "state": self._state, WRAP_SEND: self.follow}
         try:
             with _adopting(context):
-                await app(watched, self._receive, self._take)
+                await app(self.scope, self._receive, self._take)
         except GeneratorExit:
             raise
         except BaseException as error:  # noqa: BLE001 - it is raised after the rollback
@@ -121,7 +109,7 @@ class HeldBack:
 
     def _share_scope(self) -> None:
         """Outer middleware reads what the router and inner middleware have added or replaced."""
-        added = (it for it in self.scope.items() if it[0] != _HELD and it[1] is not self._state)
+        added = (it for it in self.scope.items() if it[0] != WRAP_SEND and it[1] is not self._state)
         self._outer_scope.update(added)
 
     async def respond(self, tx: Any) -> Reply:
@@ -188,9 +176,6 @@ class HeldBack:
     def _note_use(self) -> None:
         self.is_used = True
 
-    def _note_exception(self) -> None:
-        self.has_raised |= self._head is None and is_failure(sys.exc_info()[1])
-
     async def _receive(self) -> Message:
         if self._unread:
             return self._unread.pop()
@@ -240,32 +225,6 @@ def _adopting(context: contextvars.Context) -> Iterator[None]:
                 token.var.reset(token)
 
 
-@functools.cache
-def _follow_routers() -> None:
-    """Starlette has no hook inside an application's own middleware, which may run the router in
-    another task. ExceptionMiddleware is always the innermost one."""
-    innermost = sys.modules["starlette.middleware.exceptions"].ExceptionMiddleware
-    call = innermost.__call__
-
-    @functools.wraps(call)
-    async def following(self: object, scope: Message, receive: object, send: Send) -> None:
-        held: HeldBack | None = scope.get(_HELD)
-        await call(self, scope, receive, send if held is None else held.follow(send))
-
-    innermost.__call__ = following
-
-
-class _WatchedScope(dict[str, Any]):
-    """Starlette has no hook for a handled exception, but passes its handlers through the scope."""
-
-    on_exception: Callable[[], None]
-
-    def __setitem__(self, name: str, value: Any) -> None:
-        if name == "starlette.exception_handlers":
-            value = tuple(_WatchedHandlers(handlers, self.on_exception) for handlers in value)
-        super().__setitem__(name, value)
-
-
 class _WatchedState(dict[str, Any]):
     """The request's state, which writes through to the one that outer middleware has. It must be a
     dict, because Litestar would write to a copy of any other mapping."""
@@ -313,31 +272,6 @@ class _WatchedState(dict[str, Any]):
     def pop(self, name: str, *default: Any) -> Any:
         super().pop(name, None)
         return self._shared.pop(name, *default)
-
-
-class _WatchedHandlers(UserDict[Any, Any]):
-    def __init__(self, handlers: dict[Any, Any], on_lookup: Callable[[], None]) -> None:
-        self.data, self._on_lookup = handlers, on_lookup
-
-    def __contains__(self, key: object) -> bool:
-        self._on_lookup()
-        return key in self.data
-
-    def __getitem__(self, key: object) -> Any:
-        self._on_lookup()
-        return self.data[key]
-
-
-def is_failure(error: BaseException | None) -> bool:
-    """An HTTPException with a 3xx is a way to redirect."""
-    return getattr(error, "status_code", None) not in range(200, 400)
-
-
-def old_starlette() -> str | None:
-    """The version of Starlette, if it keeps its exception handlers out of the scope."""
-    version = str(getattr(sys.modules.get("starlette"), "__version__", ""))
-    found = re.match(r"0\.(\d+)", version)
-    return version if found and int(found[1]) < 28 else None
 
 
 def route_of(scope: Message) -> str:

@@ -6,6 +6,7 @@ import json
 import re
 
 from tenure._internal.lease.ending import Cause
+from tenure._internal.lease.hold import Holding
 from tenure.errors import ReceiptError
 from tenure.idempotency.options import TURNED_AWAY
 from tenure.idempotency.stored import Fields, Reply
@@ -31,6 +32,17 @@ def retry_cause(reply: Reply) -> Cause | None:
     if status >= 400 and (_field(reply.fields, "retry-after") is not None or _is_retryable(reply)):
         return Cause.CUT_OFF
     return None
+
+
+def renders_obstacle(holding: Holding, reply: Reply) -> bool:
+    """Whether a response stands for a retryable error of Tenure. If the handler has caught that
+    error itself, only a status for a conflict shows this."""
+    return holding.has_raised_obstacle or (holding.has_met_obstacle and reply.status in (409, 423))
+
+
+def hides_error(holding: Holding, reply: Reply) -> bool:
+    """Whether an exception handler has turned an error into a 2xx."""
+    return holding.has_raised and reply.status < 300
 
 
 def declared_length(method: str, status: int, fields: Fields) -> int | None:

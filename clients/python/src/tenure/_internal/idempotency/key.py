@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 
 from tenure._internal.idempotency.problem import Problem
+from tenure.commands import PLACEHOLDER_KEYS
 
 KEY_CHARACTERS = 255
 """Longest key of a record."""
@@ -30,6 +31,7 @@ _NO_KEY = (
     "it must be one key without spaces, commas, semicolons and quotes, 8e03978e-40d5, or a "
     'structured-field string, "8e03978e-40d5"'
 )
+_PLACEHOLDER = "it must not be a placeholder for a missing value, such as undefined or null"
 
 
 def read_key(field: str, is_strict: bool) -> str:
@@ -46,4 +48,6 @@ def read_key(field: str, is_strict: bool) -> str:
         raise Problem("key_malformed", f"it must have 1 to {KEY_CHARACTERS} characters")
     if key.isspace():
         raise Problem("key_malformed", "it must not be blank")
+    if key in PLACEHOLDER_KEYS:
+        raise Problem("key_malformed", _PLACEHOLDER)
     return key

@@ -30,6 +30,11 @@ _ROWS = {
         "the request was not processed: retry with the same key",
         retryable=True,
     ),
+    "unauthenticated": _Row(
+        401,
+        "The request's credentials name no principal",
+        "the request was not processed: authenticate again, and retry with the same key",
+    ),
     "no_principal": _Row(
         403,
         "The request has no principal",
@@ -51,6 +56,11 @@ _ROWS = {
         "Idempotency-Key is already used",
         "the key was used with a different method, path, query or body: "
         "use a new key for a new request",
+    ),
+    "ran_elsewhere": _Row(
+        422,
+        "The request already ran under another host name or path",
+        "the request is not run again: retry where it was first sent to get its response",
     ),
     "record_unreadable": _Row(
         500,
@@ -97,7 +107,13 @@ class Problem(Exception):
     """A request gets this instead of a handler's response."""
 
     def __init__(
-        self, code: str, detail: str = "", *, lease_left: float = math.inf, **more: int
+        self,
+        code: str,
+        detail: str = "",
+        *,
+        lease_left: float = math.inf,
+        challenge: str = "",
+        **more: int,
     ) -> None:
         super().__init__(code)
         row = _ROWS[code]
@@ -108,7 +124,7 @@ class Problem(Exception):
             **more,
         }
         self.document["detail"] = detail or row.detail
-        self._lease_left = lease_left
+        self._lease_left, self._challenge = lease_left, challenge
 
     def render(self, header: str, retry_after: float) -> Reply:
         """The response, in a middleware with these settings."""
@@ -119,4 +135,6 @@ class Problem(Exception):
         if document["code"] == "in_progress" or document["status"] == 503:
             pause = max(1, math.ceil(min(retry_after, self._lease_left)))
             fields.append(("retry-after", str(pause)))
+        if self._challenge:
+            fields.append(("www-authenticate", self._challenge))
         return Reply(document["status"], fields, json.dumps(document).encode())

@@ -5,12 +5,10 @@ from __future__ import annotations
 import contextlib
 import fnmatch
 import hashlib
-import importlib
 import json
 import logging
 import re
-import sys
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -19,9 +17,11 @@ from tenure._internal.call.delivery import is_outage, root_of
 from tenure._internal.call.operations import PAYLOAD_BYTES
 from tenure._internal.call.steps import Call, Pause
 from tenure._internal.call.trace import UNWATCHED, Headers, Watch
+from tenure._internal.idempotency.caller import TOKEN, Caller, Header, challenge, host_of
 from tenure._internal.idempotency.coding import acceptable
 from tenure._internal.idempotency.fallback import Breaker, Unleased
-from tenure._internal.idempotency.finality import retry_cause
+from tenure._internal.idempotency.finality import hides_error, renders_obstacle, retry_cause
+from tenure._internal.idempotency.holder import holder_of
 from tenure._internal.idempotency.identity import Identity, identity_of
 from tenure._internal.idempotency.key import read_key
 from tenure._internal.idempotency.problem import Problem
@@ -35,7 +35,7 @@ from tenure._internal.settings import Given, Settings
 from tenure._internal.value.interrupts import is_interrupt
 from tenure.answers import Absent, Payload, RecordComplete, Replay
 from tenure.codec import is_mark
-from tenure.commands import Acquire, milliseconds, seconds
+from tenure.commands import Acquire, key_text, milliseconds, seconds
 from tenure.errors import (
     AlreadyComplete,
     AlreadyInProgress,
@@ -46,7 +46,7 @@ from tenure.errors import (
     Refused,
     TenureError,
 )
-from tenure.idempotency import Principal, scope_of, stored
+from tenure.idempotency import ANONYMOUS, Principal, scope_of, stored
 from tenure.idempotency.options import Options, is_last_word
 from tenure.idempotency.stored import Fields, Reply
 from tenure.once import Run
@@ -56,6 +56,19 @@ log = logging.getLogger("tenure")
 NOT_RECORDED = ("idempotency-recorded", "false")
 """The header field of a response whose request may run again."""
 NOT_COMMITTED = "its transaction may not have committed: retry with the same key"
+PLACEHOLDER_PRINCIPALS = (
+    "None",
+    "AnonymousUser",
+    "anonymousUser",
+    "undefined",
+    "null",
+    "NaN",
+    "[object Object]",
+    "0",
+    "<nil>",
+    "00000000-0000-0000-0000-000000000000",
+)
+"""What a missing user becomes as text. All anonymous callers would share such a principal."""
 
 
 class RequestGuard:
@@ -70,12 +83,12 @@ class RequestGuard:
             raise InvalidArgument("must have 1 to 63 characters and no ':'", "service")
         if options.response_limit > PAYLOAD_BYTES:
             raise InvalidArgument(f"must be at most {PAYLOAD_BYTES} bytes", "response_limit")
-        for name in ("methods", "unstored_headers", "exclude"):
+        for name in ("methods", "unstored_headers", "exclude", "receipt_exclude"):
             if isinstance(getattr(options, name), str):
                 raise InvalidArgument("must be a list of names, not one string", name)
         for name in ("lease", "ttl", "wait", "disconnect_timeout", "queue_timeout"):
             milliseconds(getattr(options, name) or 0, name)
-        if not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", options.header):
+        if not TOKEN.fullmatch(options.header):
             raise InvalidArgument("must be a valid header name", "header")
         if options.running_limit is not None and options.running_limit < 1:
             raise InvalidArgument("must be at least 1", "running_limit")
@@ -91,6 +104,7 @@ class RequestGuard:
         if options.fallback not in (None, False):
             self.breaker = Breaker(client._keeper, service, options.fallback)
         self.options = options
+        self.has_receipt = has_receipt
         self._retry_after = seconds(options.retry_after, "retry_after")
         # Threads share these sets without a lock.
         self._running: set[object] = set()
@@ -111,8 +125,28 @@ class RequestGuard:
         self._tries = replace(self._calls, limits=calls.limits._replace(wait=0.0))
         self._service = service
         self._methods = {method.upper() for method in options.methods}
-        self._excluded = [_pattern(path) for path in options.exclude]
+        self._excluded = [_pattern(path, "exclude") for path in options.exclude]
+        self._receiptless = [_pattern(path, "receipt_exclude") for path in options.receipt_exclude]
         self._warned: set[object] = set()
+        self._plain = self._without_receipt(client) if has_receipt and self._receiptless else self
+
+    def _without_receipt(self, client: Settings) -> RequestGuard:
+        """A guard that shares this one's ``running_limit`` and its drain."""
+        options = replace(
+            self.options,
+            fallback=False,
+            transaction_limit=None,
+            rollback_on_error=None,
+            isolation=None,
+        )
+        plain = RequestGuard(client, self._service, options)
+        plain._running, plain._drains, plain._warned = self._running, self._drains, self._warned
+        return plain
+
+    def for_target(self, target: bytes) -> RequestGuard:
+        """Internal: returns the guard for a request's path with its query. It has no receipt if the
+        option ``receipt_exclude`` has that path."""
+        return self._plain if _matches(self._receiptless, target) else self
 
     def covers(self, method: str, field: str | None) -> bool:
         """Internal: returns whether the middleware handles a request: its ``method`` is one of the
@@ -125,8 +159,7 @@ class RequestGuard:
     def excludes(self, target: bytes) -> bool:
         """Internal: returns whether the option ``exclude`` exempts a request from deduplication.
         ``target`` is the request's path with its query, which is ignored."""
-        path = target.partition(b"?")[0].decode("latin-1")
-        return any(pattern.match(path) for pattern in self._excluded)
+        return _matches(self._excluded, target)
 
     def check_key_early(self, field: str | None) -> None:
         """Internal: validates the ``Idempotency-Key`` header value ``field`` before authentication,
@@ -135,20 +168,28 @@ class RequestGuard:
         if not self.options.allow_anonymous:
             self.key(field)
 
-    def lets_pass(self, principal: object, field: str | None) -> bool:
-        """Internal: returns whether a request skips deduplication because it is anonymous
-        (``principal`` is None or empty) and ``allow_anonymous`` is set. Logs a warning the first
-        time that such a request has an ``Idempotency-Key`` header. ``field`` is that header's
-        value, or None without the header."""
-        passes = self.options.allow_anonymous and principal in (None, "")
-        if passes and field is not None:
+    def lets_pass(self, principal: object, header: Header) -> bool:
+        """Internal: returns whether a request skips deduplication because it has no principal and
+        ``allow_anonymous`` is set. Raises :class:`Problem` (401) if it has a key and credentials,
+        because its sender then expects protection. ``header`` reads the request's headers."""
+        if not self.options.allow_anonymous or principal not in (None, "", ANONYMOUS):
+            return False
+        if principal is not ANONYMOUS and header(self.options.header.lower()) is not None:
+            if credentials := (header("authorization") or "").strip():
+                raise Problem("unauthenticated", challenge=challenge(credentials))
             self.warn_once(
                 "anonymous",
                 "a request with a key has no principal, so allow_anonymous lets it pass "
                 "unprotected. If its sender was logged in, authenticate before the middleware or "
                 "in its principal function. This is logged once",
             )
-        return passes
+        return True
+
+    def caller(self, header: Header, method: str, template: str | None) -> Caller:
+        """Internal: returns what an acquire and a replay depend on. ``header`` reads the request's
+        headers, and ``template`` is that of its route, if known."""
+        holder = holder_of(self._manager.cluster.holder, method, template, header)
+        return Caller(header("accept-encoding"), host_of(header), not self.options.any_host, holder)
 
     def warn_once(self, subject: object, warning: str) -> None:
         """Internal: logs ``warning`` with the service's name, unless this middleware has already
@@ -180,11 +221,13 @@ class RequestGuard:
 
     def scope(self, principal: Principal) -> str:
         """Internal: returns the scope that holds the records of the authenticated user
-        ``principal``. Raises :class:`Problem`: 403 if ``principal`` is None or empty, and 500 if it
+        ``principal``. Raises :class:`Problem`: 403 if it is missing or a placeholder, and 500 if it
         is not a string, an integer or a UUID."""
-        if principal is None or principal == "":
+        if principal is None or principal is ANONYMOUS or principal == "":
             raise Problem("no_principal")
         try:
+            if key_text(principal) in PLACEHOLDER_PRINCIPALS:
+                raise Problem("no_principal")
             return scope_of(self._service, principal)
         except (InvalidArgument, UnicodeError):
             kind = type(principal).__name__
@@ -220,7 +263,7 @@ class RequestGuard:
         scope: str,
         key: str,
         identity: Identity,
-        accept_encoding: str | None,
+        caller: Caller,
         *,
         waits: bool = True,
     ) -> Call[Holding | Reply]:
@@ -229,9 +272,8 @@ class RequestGuard:
 
         Raises :class:`Problem` if the key is in progress (409), was used for a different request
         (422), or has no readable stored response, and with 503 during an outage, a shutdown or at
-        ``running_limit``. ``waits=False`` ignores the option ``wait``. ``accept_encoding`` is the
-        request's ``Accept-Encoding`` header, or None, and applies to a replay. End a returned lease
-        with :meth:`conclude`, :meth:`fail` or :meth:`leave`.
+        ``running_limit``. ``waits=False`` ignores the option ``wait``. End a returned lease with
+        :meth:`conclude`, :meth:`fail` or :meth:`leave`.
         """
         this = object()
         self._running.add(this)
@@ -243,24 +285,24 @@ class RequestGuard:
                 raise Problem("too_many_running")
             fingerprint = identity.fingerprint
             try:
-                return (yield from self._acquire(scope, key, fingerprint, waits))
+                return (yield from self._acquire(scope, key, fingerprint, caller, waits))
             except FingerprintMismatch as mismatch:
                 if mismatch.stored == identity.raw:
                     fingerprint = identity.raw
                 elif not identity.matches_respelled(mismatch.stored):
                     raise
-                elif reply := (yield from self._respelled(scope, key, identity, accept_encoding)):
+                elif reply := (yield from self._respelled(scope, key, identity, caller)):
                     return reply
             except AlreadyInProgress as held:
                 is_mismatch = held.fingerprint_differs and not identity.is_multipart
                 if not is_mismatch or identity.respelled is None:
                     raise
-                reply = yield from self._respelled(scope, key, identity, accept_encoding, held)
+                reply = yield from self._respelled(scope, key, identity, caller, held)
                 if reply:
                     return reply
-            return (yield from self._acquire(scope, key, fingerprint, waits))
+            return (yield from self._acquire(scope, key, fingerprint, caller, waits))
         except AlreadyComplete as complete:
-            return replayed(complete.replay.payload, accept_encoding)
+            return replayed(complete.replay.payload, caller)
         except PermissionDenied as error:
             role = f"worker:{self._service}.*"
             log.warning("request refused: this service needs the role `%s` (%s)", role, error)
@@ -275,7 +317,7 @@ class RequestGuard:
         scope: str,
         key: str,
         identity: Identity,
-        accept_encoding: str | None,
+        caller: Caller,
         held: AlreadyInProgress | None = None,
     ) -> Call[Reply | None]:
         """The response to the same request with or without a trailing slash. It is read, because
@@ -289,7 +331,7 @@ class RequestGuard:
         if not isinstance(record, RecordComplete):
             raise _in_progress(held)
         cluster.happened("replayed", scope)
-        return replayed(record.payload, accept_encoding)
+        return replayed(record.payload, caller)
 
     def leave(self, holding: Holding, cause: Cause) -> None:
         """Internal: stops counting a request as running, without blocking. If its lease ``holding``
@@ -322,17 +364,20 @@ class RequestGuard:
         while self._running:
             yield Pause(0.01)
 
-    def _acquire(self, scope: str, key: str, fingerprint: str, waits: bool) -> Call[Holding]:
+    def _acquire(
+        self, scope: str, key: str, fingerprint: str, caller: Caller, waits: bool
+    ) -> Call[Holding]:
         calls = self._calls if waits else self._tries
         if self.breaker is None:
             run = Run(self._manager, {}, (scope, key, fingerprint), None, calls)
-            answer = yield from run.acquire()
+            answer = yield from run.acquire(caller.holder)
         else:
-            command = Acquire(scope, key, calls.lease, calls.ttl, fingerprint=fingerprint)
+            command = Acquire(scope, key, calls.lease, calls.ttl, caller.holder, fingerprint)
             answer = yield from self.breaker.acquire(command, calls, bool(self.options.wait))
         if isinstance(answer, Replay):
             self._manager.cluster.happened("replayed", scope)
             raise AlreadyComplete(answer)
+        answer.note_host(caller.host)
         self._running.add(answer)
         return answer
 
@@ -366,7 +411,9 @@ class RequestGuard:
             return []
         if may_store and (payload := self.payload(holding, reply)) is not None:
             return (yield from self.record(holding, payload))
-        was_lost = yield from self.end(holding, retry_cause(reply) or Cause.FAILED)
+        is_masked = renders_obstacle(holding, reply) or hides_error(holding, reply)
+        cause = retry_cause(reply) or (Cause.CUT_OFF if is_masked else Cause.FAILED)
+        was_lost = yield from self.end(holding, cause)
         return self.refusal(Problem("lease_lost")) if was_lost and reply.status >= 500 else []
 
     def fail(
@@ -413,13 +460,17 @@ class RequestGuard:
         response is not final and a retry should run the handler again. If the response is too
         large, or a ``store``, ``stores`` or ``strip`` hook raises, the payload has only the
         status."""
+        # With a receipt, the option rollback_on_error decides about a hidden error.
+        is_hidden = hides_error(holding, reply) and not self.has_receipt
+        if is_hidden or renders_obstacle(holding, reply):
+            return None
         try:
-            return self._payload(reply)
+            return self._payload(reply, holding.host)
         except Exception:
             log.exception("%s: a hook failed, and the response is not kept", holding.scope)
             return stored.mark(reply.status, "hook-failed")
 
-    def _payload(self, reply: Reply) -> Payload | None:
+    def _payload(self, reply: Reply, host: str | None) -> Payload | None:
         options = self.options
         if len(reply.body) > options.response_limit:
             return stored.mark(reply.status, "body-too-large") if self._is_final(reply) else None
@@ -430,7 +481,8 @@ class RequestGuard:
         reply = reply if options.strip is None else options.strip(reply)
         if len(reply.body) > options.response_limit:
             return stored.mark(reply.status, "body-too-large")
-        payload = stored.write(replace(reply, body=bytes(reply.body)), options.unstored_headers)
+        reply = replace(reply, body=bytes(reply.body))
+        payload = stored.write(reply, options.unstored_headers, host)
         if stored.read(payload) is None:
             raise ValueError(f"{reply.status} is not a valid status")
         return payload
@@ -489,23 +541,20 @@ class RequestGuard:
             return reply
 
 
-def listen_for_csrf(head: MutableMapping[str, Any], holding: Holding) -> None:
-    """Prepares a WSGI environ or an ASGI scope for :func:`is_csrf_refusal`, if Django is in use."""
-    # Before 3.1, Django lacks the handlers that report a refusal.
-    if "django.core.handlers.base" in sys.modules and sys.modules["django"].VERSION >= (3, 1):
-        # With an import statement, each user's type checker would read Django.
-        importlib.import_module("tenure.django.csrf").listen(head, holding.note_csrf)
-
-
 def is_csrf_refusal(holding: Holding, reply: Reply) -> bool:
     """Whether Django's CSRF check has made this response, so that the view has not begun."""
     return holding.is_csrf_refusal and reply.status == 403
 
 
-def _pattern(path: object) -> re.Pattern[str]:
+def _pattern(path: object, option: str) -> re.Pattern[str]:
     if not isinstance(path, str) or not path.startswith(("/", "*")):
-        raise InvalidArgument("must be a list of paths that begin with / or *", "exclude")
+        raise InvalidArgument("must be a list of paths that begin with / or *", option)
     return re.compile(fnmatch.translate(re.sub(r"[?[]", r"[\g<0>]", path)))
+
+
+def _matches(patterns: list[re.Pattern[str]], target: bytes) -> bool:
+    path = target.partition(b"?")[0].decode("latin-1")
+    return any(pattern.match(path) for pattern in patterns)
 
 
 def _in_progress(held: AlreadyInProgress | None) -> Problem:
@@ -548,8 +597,8 @@ def _receipt_problem(blocker: Exception | None) -> Problem | None:
     return Problem("key_reused") if isinstance(blocker, FingerprintMismatch) else None
 
 
-def replayed(payload: Payload | None, accept_encoding: str | None) -> Reply:
-    """The response for a retry. Raises :class:`Problem` if the payload has none."""
+def replayed(payload: Payload | None, caller: Caller) -> Reply:
+    """The response for a retry. Raises :class:`Problem` if the payload has none for this caller."""
     advice = "is not run again: look up its result in another way"
     if payload is None or payload == Payload() or is_mark(payload):
         raise Problem("response_not_kept", f"the request has completed and {advice}")
@@ -559,5 +608,7 @@ def replayed(payload: Payload | None, accept_encoding: str | None) -> Reply:
     if isinstance(found, int):
         detail = f"the request got status {found} and {advice}"
         raise Problem("response_not_kept", detail, response_status=found)
-    found = acceptable(found, accept_encoding)
+    if caller.checks_host and caller.host and stored.host_in(payload) not in (None, caller.host):
+        raise Problem("ran_elsewhere")
+    found = acceptable(found, caller.accept_encoding)
     return replace(found, fields=[*found.fields, ("idempotent-replayed", "true")])

@@ -11,8 +11,9 @@ from typing import Any, Callable, NoReturn, Protocol
 from tenure._internal.call.cut_off import is_cut_off
 from tenure._internal.call.fifo import Turn
 from tenure._internal.call.steps import Call
+from tenure._internal.idempotency.caller import Caller
 from tenure._internal.idempotency.fallback import Unleased
-from tenure._internal.idempotency.finality import retry_cause
+from tenure._internal.idempotency.finality import hides_error, renders_obstacle, retry_cause
 from tenure._internal.idempotency.identity import Identity
 from tenure._internal.idempotency.problem import Problem
 from tenure._internal.idempotency.request_guard import NOT_COMMITTED, RequestGuard, log, replayed
@@ -38,6 +39,7 @@ from tenure.errors import AlreadyInProgress, FingerprintMismatch, InvalidArgumen
 from tenure.idempotency.stored import Reply
 
 _ROLLED_BACK = "it reported success after a rollback of its work"
+_RAISED = "it raised an exception"
 _REDIRECTED = (
     "it wrote, and then responded with 307 or 308, which asks for the request again: redirect "
     "with 303 instead"
@@ -104,11 +106,11 @@ class WholeRequest:
         scope: str,
         key: str,
         identity: Identity,
-        accept_encoding: str | None,
+        caller: Caller,
     ) -> None:
         self._guard, self._backend, self._identity = guard, backend, identity
         self._name = Name(scope, key, REQUEST_STEP)
-        self._accept_encoding = accept_encoding
+        self._caller = caller
         self._clean_ups: list[Callable[[], Awaitable[None]]] = []
         self._last_check: Callable[[], object] = bool
         """Raises :class:`_RollBack`, once the handler's sessions have sent their last writes."""
@@ -120,14 +122,14 @@ class WholeRequest:
         # A wait would hide an outage, and a crashed holder's receipt.
         waits = is_second_try or guard.breaker is None
         try:
-            call = guard.admit(scope, key, self._identity, self._accept_encoding, waits=waits)
+            call = guard.admit(scope, key, self._identity, self._caller, waits=waits)
             admitted: Holding | Reply = await self._backend.drive(call)
         except Problem as problem:
             found = await self._peek() if problem.document["status"] in (409, 422) else None
             if found is not None and found.is_finished:
                 if found.fingerprint is not None and not self._identity.matches(found.fingerprint):
                     raise Problem("key_reused") from None
-                return replayed(found.payload, self._accept_encoding)
+                return replayed(found.payload, self._caller)
             if waits or not guard.options.wait or problem.document["code"] != "in_progress":
                 raise
             return await self.admit(is_second_try=True)
@@ -161,7 +163,9 @@ class WholeRequest:
         guard, transaction = self._guard, self._request.transaction
         if is_used and transaction.is_blind:
             transaction.note_write()
-        is_success = reply.status < 400 and retry_cause(reply) is None
+        is_success = (
+            reply.status < 400 and retry_cause(reply) is None and not self._holding.has_raised
+        )
         if is_success and not is_used and guard.options.warn_unused_receipt:
             guard.warn_once(
                 ("unused", route),
@@ -217,11 +221,14 @@ class WholeRequest:
             raise _RollBack(reply, payload)
         if not is_intact:
             raise _RollBack(reply, cause=_ROLLED_BACK)
+        if renders_obstacle(self._holding, reply):
+            self._last_check = partial(_refuse_obstacle, reply, written)
+            return None
         if payload is None:
             raise _RollBack(reply, cause="the store hook declined its response")
         if (why := payload.attributes.get("not-kept")) is not None:
             raise _RollBack(reply, cause=_NOT_KEPT[why])
-        if has_raised or request.has_session_failed:
+        if has_raised or self._holding.has_raised or request.has_session_failed:
             self._last_check = partial(self._refuse_handled_error, reply, written)
         return payload
 
@@ -246,7 +253,9 @@ class WholeRequest:
     def _refuse_handled_error(self, reply: Reply, written: Writes) -> None:
         rolls_back = self._guard.options.rollback_on_error
         if written.has_written if rolls_back is None else rolls_back:
-            raise _RollBack(reply, cause="it raised an exception")
+            raise _RollBack(reply, cause=_RAISED)
+        if rolls_back is None and hides_error(self._holding, reply):
+            raise _RollBack(reply)
 
     async def run(self, holding: Holding, handle: Callable[[Any], Any]) -> Reply | None:
         """Returns what is sent in place of the handler's response, if anything.
@@ -346,7 +355,7 @@ class WholeRequest:
         # If this fails, a retry finds the receipt, so the response needs no warning.
         yield from self._guard.record(self._holding, payload)
         try:
-            return replayed(payload, self._accept_encoding) if is_replay else None
+            return replayed(payload, self._caller) if is_replay else None
         except Problem as problem:
             return self._guard.refusal(problem)
 
@@ -371,6 +380,10 @@ class WholeRequest:
             log.error("%s: a request may not have committed", self._holding.scope, exc_info=error)
             return self._guard.refusal(Problem("response_broken", NOT_COMMITTED))
         return answer
+
+
+def _refuse_obstacle(reply: Reply, written: Writes) -> NoReturn:
+    raise _RollBack(reply, cause=_RAISED if written.has_written else "")
 
 
 def _refuse_redirect(reply: Reply, payload: Payload | None, written: Writes) -> NoReturn:

@@ -32,7 +32,8 @@ class Action(Block):
     def __enter__(self) -> None:
         if self._join is not False:
             self._around = visible.transactions()
-            self.begin(visible.sessions(self._around))
+            known = visible.sessions(self._around)
+            self.begin([*known, *visible.own_sessions(known)])
 
     def __exit__(self, *_: object) -> None:
         self.finish()

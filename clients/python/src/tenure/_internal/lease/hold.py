@@ -6,11 +6,11 @@ does not answer or the caller is interrupted, is *outstanding*, and the manager 
 
 from __future__ import annotations
 
+import copy
 import logging
 import math
 import os
 from collections.abc import MutableMapping
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Callable, Protocol
 
@@ -144,13 +144,6 @@ def _wait_while(condition: Callable[[], bool], seconds: float) -> Call[float]:
     return waited
 
 
-def _as_stored(command: Complete, completed: Completed) -> Complete:
-    """A repeated complete changes nothing, so a live record has the TTL of the first one."""
-    if completed.already_complete and completed.expires_ms > completed.at.now_ms:
-        return replace(command, ttl=(completed.expires_ms - completed.completed_ms) / 1000)
-    return command
-
-
 def _may_refuse_ttl(command: Last | None, refusal: object) -> bool:
     """If the cause was the payload instead, the complete without a TTL is refused too."""
     has_ttl = isinstance(command, Complete) and command.ttl is not None
@@ -178,16 +171,25 @@ class Holding:
     """Whether the handler of a request has reported that its response is incomplete."""
     is_csrf_refusal = False
     """Whether Django's CSRF check has responded to its request, in place of the view."""
+    has_raised = False
+    """Whether the handler of its request has failed, so that an error handler has responded."""
+    has_raised_obstacle = False
+    """Whether the handler has raised a retryable error of Tenure."""
+    has_met_obstacle = False
+    """Whether a call in its block has raised such an error, which the block may have caught."""
+    host: str | None = None
+    """The host name of its request."""
     commit_due = math.inf
     """When a lock that only an open transaction still needs gets a warning."""
-    _is_lock = False
+    _is_lock = _has_asked = _was_refused = False
     _ending_timeout = math.inf
     """The maximum time of one try to release or abandon it, in seconds."""
     _flag: Flag | None = None
     """The event that tells the action to stop, once the action has asked for it."""
     _too_large: Payload | None = None
-    _after_ending: Callable[[Complete | None], None] | None = None
+    _after_ending: Callable[[float], None] | None = None
     _is_deserted: Callable[[], bool] | None = None
+    _is_forgotten: Callable[[], bool] = bool
     _heartbeat = b""
 
     def __init__(
@@ -274,13 +276,18 @@ class Holding:
         return not (is_own or self.time.is_completed())
 
     def is_deserted(self) -> bool:
-        """Whether the action can never end, because its event loop is closed."""
-        return self._is_deserted is not None and self._is_deserted()
+        """Whether nothing will end it: its event loop is closed, or its session is forgotten."""
+        return self._is_forgotten() or (self._is_deserted is not None and self._is_deserted())
 
     def ending_wait(self) -> float:
         """How long a commit waits for the manager to end it: 0 unless that is under way."""
         is_ending = self.due < math.inf and not self.time.is_inherited()
         return self.cluster.timeout if is_ending else 0.0
+
+    def raise_if_lost(self) -> None:
+        """For a block that has ended without an error. A complete may have raised the loss."""
+        if self.loss is not None and not self._was_refused:
+            raise copy.copy(self.loss)
 
     def has_inner(self) -> bool:
         """Whether its last command waits for the results of calls in its block."""
@@ -300,8 +307,10 @@ class Holding:
         self._is_lock = True
         self.time.limit_hold(max_hold)
 
-    def expect_commit(self, is_expected: bool) -> None:
-        """Says whether its lock is held only until the end of a transaction."""
+    def expect_commit(self, is_expected: bool, is_forgotten: Callable[[], bool] = bool) -> None:
+        """Says whether its lock is held only until the end of a transaction. The heartbeats stop
+        once ``is_forgotten`` says that this transaction may never end."""
+        self._is_forgotten = is_forgotten
         self.commit_due = clock.now() + self.time.lease if is_expected else math.inf
 
     def back_with_receipt(self, timeout: float) -> None:
@@ -309,9 +318,9 @@ class Holding:
         ``timeout`` seconds."""
         self.is_backed, self._ending_timeout = True, timeout
 
-    def after_ending(self, callback: Callable[[Complete | None], None]) -> None:
+    def after_ending(self, callback: Callable[[float], None]) -> None:
         """Calls back once the cluster has confirmed its release, abandon or complete. The argument
-        is the complete, if there was one."""
+        is the time until which a result protects the record, on :func:`tenure.clock.now`."""
         self._after_ending = callback
 
     def run_on(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -329,6 +338,22 @@ class Holding:
     def note_csrf(self, is_refusal: bool) -> None:
         """Notes whether Django's response to its request comes from the CSRF check."""
         self.is_csrf_refusal = is_refusal
+
+    def note_error(self, *, has_raised: bool, is_obstacle: bool) -> None:
+        """Notes from what kind of error the response to its request is made."""
+        self.has_raised, self.has_raised_obstacle = has_raised, is_obstacle
+
+    def note_obstacle(self) -> None:
+        """Notes that a call in its block has raised a retryable error."""
+        self.has_met_obstacle = True
+
+    def note_host(self, host: str | None) -> None:
+        """Notes the host name that is stored with its response."""
+        self.host = host
+
+    def note_asking(self) -> None:
+        """Notes that the action has asked whether it may have run before."""
+        self._has_asked = True
 
     def attach(self, ledger: Receipts) -> Receipts:
         """Returns its ledger, which is this one unless another thread was first."""
@@ -448,7 +473,7 @@ class Holding:
 
     def _complete(self, command: Complete, limits: Limits, flag: Flag | None) -> Call[Completed]:
         # Another caller may hold the record as soon as the complete has committed.
-        this = object()
+        this, began = object(), clock.now()
         self.time.completes.add(this)
         if flag is not None:
             flag.set()
@@ -468,7 +493,7 @@ class Holding:
         is_news = not self.is_recorded
         self._apply(Step.RECORDED)
         if self._after_ending is not None:
-            self._after_ending(_as_stored(command, completed))
+            self._after_ending(began + (completed.expires_ms - completed.at.now_ms) / 1000)
         self.stop()
         if is_news:
             self.cluster.happened("ran", self.scope)
@@ -479,6 +504,7 @@ class Holding:
         lost = definite_loss(error)
         seen = error.seen if isinstance(error, OutcomeUnknown) else error
         if lost is not None:
+            self._was_refused = True
             self._lose(lost)
             self._apply(Step.SETTLE)
             self.stop()
@@ -536,7 +562,7 @@ class Holding:
         else:
             ended = yield from operations.abandon(self.cluster, command, limits)
         if self._after_ending is not None:
-            self._after_ending(None)
+            self._after_ending(-math.inf)
         return ended
 
     def _may_retry(self, error: TenureError) -> bool:
@@ -638,6 +664,7 @@ class Holding:
             has_receipt=self.ledger is not None and self.ledger.may_have_effect(),
             is_lost=is_lost and not is_past_max_hold,
             is_past_max_hold=is_past_max_hold,
+            has_asked=self._has_asked,
         )
 
     def _note_loss(self, loss: LeaseLost | None) -> None:

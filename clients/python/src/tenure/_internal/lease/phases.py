@@ -125,6 +125,8 @@ class Stop(NamedTuple):
     """Whether the lease may have expired. A late heartbeat may still have extended it."""
     is_past_max_hold: bool = False
     """Whether ``max_hold`` is over."""
+    has_asked: bool = False
+    """Whether the action has read ``may_have_run`` or ``took_over``."""
 
 
 Event = Union[Step, Last, Cause, HandOver, Hurry, Stop]
@@ -193,6 +195,8 @@ def _ending(stop: Stop) -> Ending:
     if stop.is_lost or (stop.is_past_max_hold and stop.on_error == "keep"):
         return "keep"
     may_have_effect = stop.has_receipt or stop.is_past_max_hold
+    # An action that checks first needs the trace of its failed run.
+    on_error = stop.on_error or ("abandon" if stop.has_asked else None)
     return decide(
-        stop.cause, stop.grant, stop.on_error, may_have_effect=may_have_effect, is_lock=stop.is_lock
+        stop.cause, stop.grant, on_error, may_have_effect=may_have_effect, is_lock=stop.is_lock
     )

@@ -14,7 +14,7 @@ from tenure._internal.call.delivery import Limits, may_commit
 from tenure._internal.call.steps import Call, NoAnswer, Pause, Send, T
 from tenure._internal.value.defaults import LEASE, PAUSE_MAX
 from tenure.cluster import Cluster
-from tenure.commands import Acquire, Complete, seconds
+from tenure.commands import Acquire, seconds
 from tenure.errors import OutcomeUnknown, TenureError, Unavailable
 
 log = logging.getLogger("tenure")
@@ -32,7 +32,7 @@ class LeaseManager(Protocol):
 class Held(Protocol):
     """What an attempt needs of :class:`tenure._internal.lease.hold.Holding`."""
 
-    def after_ending(self, callback: Callable[[Complete | None], None]) -> None: ...
+    def after_ending(self, callback: Callable[[float], None]) -> None: ...
 
 
 class Withdrawal:
@@ -85,6 +85,7 @@ class Attempt:
         self._was_sent = self._is_withdrawn = False
         self.is_in_doubt = False
         """Whether a copy of one of its requests may still arrive."""
+        self._arrives_until = 0.0
 
     def run(
         self, call: Call[T], *, hides_attempt: bool = False, resends_early: bool = True
@@ -101,7 +102,9 @@ class Attempt:
                 self._latest, step.is_repeatable = step, step.is_repeatable or resends_early
                 event = yield step
                 self._was_sent |= _may_be_sent(step)
-                self.is_in_doubt |= getattr(event, "status", None) != 200 and may_commit(event)
+                if getattr(event, "status", None) != 200 and may_commit(event):
+                    self.is_in_doubt = True
+                    self._arrives_until = clock.now() + operations.lifetime(self._limits)
         except StopIteration as done:
             value: T = done.value
             if self.is_in_doubt and isinstance(value, Held):
@@ -125,14 +128,10 @@ class Attempt:
         if self.is_in_doubt:
             holding.after_ending(self._withdraw_unless_protected)
 
-    def _withdraw_unless_protected(self, complete: Complete | None) -> None:
+    def _withdraw_unless_protected(self, expires_at: float) -> None:
         """A result protects the record until it expires, and each withdrawal costs a commit."""
-        if complete is not None:
-            ttl = complete.ttl or self._command.ttl
-            # The node's default is a day.
-            if ttl is None or seconds(ttl, "ttl") >= operations.lifetime(self._limits):
-                return
-        self.withdraw()
+        if expires_at < self._arrives_until:
+            self.withdraw()
 
     def withdraw(self) -> None:
         """Withdraws it in the background, if it may have been sent. Any thread may call this."""

@@ -19,12 +19,17 @@ from tenure._internal.lease.hold import Holding
 from tenure._internal.receipts.lifetime import current_task
 from tenure._internal.receipts.open_transaction import OpenTransaction, tick
 
+IDLE_MAX = 600.0
+"""After so many seconds without a statement, a session counts as forgotten. Its locks then expire,
+and it can no longer commit."""
+
 _by_name: weakref.WeakValueDictionary[Hashable, KeptLock] = weakref.WeakValueDictionary()
 
 
 def is_deserted(name: Hashable, seconds: float) -> bool:
-    """Whether a finished task's transaction has kept this lock for so long. Its session may now be
-    a waiter's, as under ``asyncio.gather``, and that waiter would wait for itself."""
+    """Whether the transaction of a finished task, or an idle one of a thread, has kept this lock
+    for so long. Its session may now be a waiter's, as under ``asyncio.gather`` or in a thread pool,
+    and that waiter would wait for itself."""
     kept = _by_name.get(name)
     return kept is not None and kept.is_deserted(seconds)
 
@@ -63,8 +68,15 @@ class KeptLock:
 
     def is_deserted(self, seconds: float) -> bool:
         is_idle = not self._is_in_use and clock.monotonic() - self._idle_since >= seconds
-        is_private = any(not it.is_shared for it in self._transactions.copy())
-        return is_idle and is_private and isinstance(self._task, asyncio.Task) and self._task.done()
+        transactions = self._transactions.copy()
+        if not isinstance(self._task, asyncio.Task):
+            return is_idle and any(it.is_unattended(seconds) for it in transactions)
+        return is_idle and self._task.done() and any(not it.is_shared for it in transactions)
+
+    def _is_forgotten(self) -> bool:
+        transactions = self._transactions.copy()
+        is_idle = not self._is_in_use and bool(transactions)
+        return is_idle and all(it.is_unattended(IDLE_MAX) for it in transactions)
 
     def keep(self, written: Iterable[OpenTransaction], cause: Cause) -> None:
         """Ends a block that has written in these transactions."""
@@ -77,7 +89,7 @@ class KeptLock:
             transaction.leases.append(self.holding)
             transaction.on_end(partial(self._on_end, transaction))
         self._idle_since, self._task, _by_name[self._name] = clock.monotonic(), current_task(), self
-        self.holding.expect_commit(True)
+        self.holding.expect_commit(True, self._is_forgotten)
         with self._lock:
             self._is_in_use = False
         self._release_if_free()

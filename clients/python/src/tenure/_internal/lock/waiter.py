@@ -12,6 +12,7 @@ from tenure._internal.call.delivery import is_outage, root_of
 from tenure._internal.call.fifo import Turn
 from tenure._internal.call.lanes import lock_wait_room
 from tenure._internal.call.steps import Call, NoAnswer, Pause
+from tenure._internal.lease import obstacles
 from tenure._internal.lease.acquire import acquire_lease, in_progress
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.deadline import hold_limit
@@ -133,6 +134,7 @@ class LockCall(WaitingCall):
         self._name = id(cluster), scope, key
         self._siblings: Turn | None = None
         self._around: list[OpenTransaction] = []
+        self._own_sessions: list[Session] = []
         self._block = Block()
         self._kept: KeptLock | None = None
         self._is_kept = False
@@ -149,6 +151,7 @@ class LockCall(WaitingCall):
             holding = yield from self._cancellable(self._enter_or_wait(limit))
         except TenureError as error:
             self._is_refused, root = not self._attempt.is_in_doubt, root_of(error)
+            obstacles.note(error)
             is_held = isinstance(root, (InProgress, AlreadyInProgress)) and not root.expired
             if is_held and limit.is_implicit:
                 raise LockWaitExceeded(lease) from None
@@ -164,11 +167,26 @@ class LockCall(WaitingCall):
         self._kept = self._kept or KeptLock(self._name, holding)
         return holding
 
+    def reload_entities(self) -> None:
+        """The previous holder may have changed rows that the caller has already loaded."""
+        assert self._kept is not None
+        for session in self._find_sessions():
+            session.reload(self._kept.acquired_at)
+
+    async def areload_entities(self) -> None:
+        assert self._kept is not None
+        for session in self._find_sessions():
+            await session.areload(self._kept.acquired_at)
+
+    def _find_sessions(self) -> list[Session]:
+        self._own_sessions = visible.own_sessions(visible.sessions(self._around))
+        return self._own_sessions
+
     def begin_block(self) -> None:
-        """Call it in the context in which the block runs."""
+        """Call it after the reload, in the context in which the block runs."""
         assert self._kept is not None
         self._block.locked_at = self._kept.acquired_at
-        self._block.begin(visible.sessions(self._around))
+        self._block.begin([*visible.sessions(self._around), *self._own_sessions])
         for transaction in self._around:
             if transaction.is_shared:
                 transaction.lock_blocks.add(self._block)
@@ -281,12 +299,6 @@ class LockCall(WaitingCall):
                 self._warn_at, why = math.inf, getattr(event, "why", f"status {status}")
                 what = "still waiting for a lock in %s, but the cluster is unavailable: %s"
                 log.warning(what, self._locking.scope, why)
-
-
-def raise_if_lost(holding: Holding) -> None:
-    """For a lock whose block has ended without an error."""
-    if holding.loss is not None:
-        raise holding.loss
 
 
 class HolderWatch:

@@ -54,6 +54,27 @@ class Database:
         self, tx: Any, statement: str, table: str, *values: str | bytes | None, **numbers: int
     ) -> Executed:
         """Runs a statement of a dialect. Returns its first row."""
+        rows = await self._query(tx, statement, table, values, numbers)
+        if isinstance(rows, int):
+            # In the DB-API, -1 means unknown.
+            return Executed(None, rows if rows >= 0 else None)
+        return Executed(_texts(rows[0]) if rows else None, None)
+
+    async def select(
+        self, tx: Any, statement: str, table: str, *values: str
+    ) -> list[list[str | None]]:
+        """As :meth:`execute`, but returns all rows."""
+        rows = await self._query(tx, statement, table, values, {})
+        return [] if isinstance(rows, int) else [_texts(row) for row in rows]
+
+    async def _query(
+        self,
+        tx: Any,
+        statement: str,
+        table: str,
+        values: tuple[str | bytes | None, ...],
+        numbers: Mapping[str, int],
+    ) -> Any:
         adapter = self.adapter
         sql = _numbered(statement, adapter.placeholder).format(
             table=adapter.escape(table), **numbers
@@ -69,13 +90,7 @@ class Database:
             raise ReceiptError(f"the table {table} is missing. Run:\n{schema};") from error
         finally:
             is_own_statement.reset(outer)
-        if isinstance(rows, int):
-            # In the DB-API, -1 means unknown.
-            return Executed(None, rows if rows >= 0 else None)
-        if not rows:
-            return Executed(None, None)
-        columns = rows[0].values() if isinstance(rows[0], Mapping) else rows[0]
-        return Executed([_text(column) for column in columns], None)
+        return rows
 
     async def limit_wait(self, tx: Any, seconds: float) -> str:
         """Limits PostgreSQL's wait for locks. Returns the previous limit."""
@@ -107,6 +122,10 @@ class Database:
 def _numbered(statement: str, placeholder: str) -> str:
     first, *rest = statement.split("?")
     return first + "".join(placeholder.format(n) + part for n, part in enumerate(rest, 1))
+
+
+def _texts(row: Any) -> list[str | None]:
+    return [_text(column) for column in (row.values() if isinstance(row, Mapping) else row)]
 
 
 def _text(column: Any) -> str | None:

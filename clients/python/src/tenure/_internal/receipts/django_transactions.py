@@ -18,17 +18,36 @@ _MYSQL_LEVEL = "SHOW VARIABLES WHERE Variable_name IN ('transaction_isolation', 
 
 
 class _EndHook:
-    """Django has no hook for a rollback, but it then drops the callbacks of ``on_commit``."""
+    """Django has no hook for a rollback, but it then drops the callbacks of ``on_commit``. After a
+    commit, it also drops those that follow a callback which raises."""
 
-    def __init__(self, transaction: OpenTransaction) -> None:
+    def __init__(self, connection: Any, transaction: OpenTransaction) -> None:
         self.transaction: OpenTransaction | None = transaction
+        self._connection = connection
+        self._follows_failure = _has_unfinished_hooks(connection)
 
-    def __call__(self, *, has_committed: bool = True) -> None:
+    def __call__(self) -> None:
         if self.transaction is not None:
-            self.transaction.end(has_committed=has_committed)
+            self.transaction.end(has_committed=True)
 
-    def __del__(self) -> None:
-        self(has_committed=False)
+    def is_skipped(self) -> bool:
+        """A hook that will never run can stay alive, in the traceback of an earlier hook."""
+        return not any(entry[1] is self for entry in self._connection.run_on_commit)
+
+    def end_without_call(self) -> None:
+        if self.transaction is not None and self.transaction.has_committed is None:
+            # The mark of an earlier transaction lasts until this one has left its atomic block.
+            is_own_mark = self._connection.autocommit or not self._follows_failure
+            self.transaction.end(
+                has_committed=is_own_mark and _has_unfinished_hooks(self._connection)
+            )
+
+    __del__ = end_without_call
+
+
+def _has_unfinished_hooks(connection: Any) -> bool:
+    """Django sets this at a commit, and clears it once all callbacks have returned."""
+    return bool(getattr(connection, "run_commit_hooks_on_set_autocommit_on", False))
 
 
 class _Follower:
@@ -41,6 +60,8 @@ class _Follower:
 
     def transaction(self) -> OpenTransaction | None:
         connection, found = self._connection, self._transaction
+        if not connection.atomic_blocks or _has_unfinished_hooks(connection):
+            self.end_if_skipped()
         if found is not None and found.has_committed is None and connection.atomic_blocks:
             return found
         if not (is_open(connection) and connection.commit_on_exit):
@@ -53,7 +74,7 @@ class _Follower:
     def _watch_end(self, transaction: OpenTransaction) -> None:
         if (earlier := self._hook()) is not None and earlier.transaction is transaction:
             earlier.transaction = None
-        hook = _EndHook(transaction)
+        hook = _EndHook(self._connection, transaction)
         self._connection.on_commit(hook)
         self._hook = weakref.ref(hook)
 
@@ -62,16 +83,17 @@ class _Follower:
             self._refuse_escape(sql)
         if (transaction := self.transaction()) is None:
             return execute(sql, *more)
-        statement = parse(sql)
-        is_reported = statement.effect not in transaction.ignored
-        if is_reported:
+        statement = None if transaction.can_skip(sql) else parse(sql)
+        if statement is not None and statement.effect in transaction.ignored:
+            statement = None
+        if statement is not None:
             transaction.check(statement, self._level)
         try:
             result = execute(sql, *more)
         except Exception as error:
             transaction.note_error(error.__cause__ or error)
             raise
-        if not is_reported:
+        if statement is None:
             return result
         is_rollback = statement.effect is Effect.ROLLBACK_TO
         if is_rollback and not transaction.knows_savepoint(statement.name):
@@ -92,10 +114,11 @@ class _Follower:
         if request is not None and is_other and request.pool == connection.alias and is_write(sql):
             request.refuse_escape("a second alias in DATABASES")
 
-    def end_request(self) -> None:
-        """A hook that will never run can stay alive, as in the traceback of an earlier hook."""
-        if self._transaction is not None and not is_open(self._connection):
-            self._transaction.end(has_committed=False)
+    def end_if_skipped(self) -> None:
+        if _has_unfinished_hooks(self._connection) or not self._connection.atomic_blocks:
+            hook = self._hook()
+            if hook is not None and hook.is_skipped():
+                hook.end_without_call()
 
 
 def is_open(connection: Any) -> bool:
@@ -135,7 +158,7 @@ def _follow(connection: Any, **_: object) -> None:
 
 def _end_request(**_: object) -> None:
     for connection in connections.all(initialized_only=True):
-        _follower_of(connection).end_request()
+        _follower_of(connection).end_if_skipped()
 
 
 connection_created.connect(_follow)

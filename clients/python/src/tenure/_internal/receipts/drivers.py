@@ -8,8 +8,9 @@ import sys
 from collections.abc import Awaitable, Coroutine, Sequence
 from typing import Any, Callable, TypeVar
 
+from tenure._internal.receipts import endings
 from tenure._internal.receipts.database import Database, run_blocking
-from tenure._internal.receipts.request import open_request
+from tenure._internal.receipts.request import OpenRequest, open_request
 from tenure.errors import InvalidArgument
 from tenure.receipts.adapter import Adapter, AsyncAdapter, Rows
 
@@ -31,6 +32,12 @@ def _is(db: object, module: str, *classes: str) -> bool:
 
 
 def run(db: Any, work: Work[T]) -> T:
+    value = _run(db, work)
+    endings.wait()
+    return value
+
+
+def _run(db: Any, work: Work[T]) -> T:
     if _is(db, "sqlalchemy", "Engine", "Connection") or _is(
         db, "sqlalchemy.orm", "Session", "scoped_session"
     ):
@@ -58,8 +65,18 @@ def run(db: Any, work: Work[T]) -> T:
 async def arun(db: Any, work: Work[T], *, is_owned: bool = False) -> T:
     """``is_owned`` means that Tenure has checked ``db`` out, so that it ends with the body."""
     request = open_request()
-    is_nested = request is not None and request.is_handle(db) and not _is_blocking(db)
-    if request is not None and is_nested and isinstance(request.adapter, AsyncAdapter):
+    if request is not None and request.is_handle(db) and not _is_blocking(db):
+        with request.in_savepoint():
+            return await _arun(db, work, is_owned, request)
+    value = await _arun(db, work, is_owned, None)
+    await endings.await_all()
+    return value
+
+
+async def _arun(db: Any, work: Work[T], is_owned: bool, request: OpenRequest | None) -> T:
+    """``request`` is the one whose transaction ``db`` is."""
+    is_nested = request is not None
+    if request is not None and isinstance(request.adapter, AsyncAdapter):
         return await work(Database(_Savepoint(db, request.adapter), is_savepoint=True))
     if _is(db, _ASYNC_ALCHEMY, "async_scoped_session"):
         return await arun(db(), work)
@@ -110,7 +127,7 @@ async def arun_from(source: Any, work: Work[T]) -> T:
     made = source() if callable(source) else source
     is_new_session = callable(source) and _is(made, "sqlalchemy.orm", "Session")
     if is_new_session or _is(made, "sqlalchemy", "Engine"):
-        return await work(Database(_adapter("threads").InThread(made, source)))
+        return await arun(_adapter("threads").InThread(made, source), work)
     if not callable(source):
         return await arun(source, work)
     async with made as db:

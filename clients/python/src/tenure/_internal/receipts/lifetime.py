@@ -7,14 +7,11 @@ after the rollback: outside of any transaction, or in that of the connection's n
 from __future__ import annotations
 
 import asyncio
-import logging
 from contextvars import ContextVar
 from typing import Any, Callable
 
 from tenure.errors import ReceiptError
 from tenure.receipts.adapter import awaited
-
-log = logging.getLogger("tenure")
 
 after_response: ContextVar[Callable[[], bool]] = ContextVar("tenure_after_response", default=bool)
 """Returns True in a request's background tasks, which begin after its transaction has ended."""
@@ -28,7 +25,7 @@ class Lifetime:
     def __init__(self, root: Lifetime | None = None) -> None:
         self._root = root
         self._has_returned = self._has_ended = False
-        self._in_flight = self._queries = 0
+        self._in_flight = 0
         self._idle = asyncio.Event()
         self._late_failure: BaseException | None = None
 
@@ -45,7 +42,6 @@ class Lifetime:
                 one._late_failure = one._late_failure or error
                 raise error
         for one in lifetimes:
-            one._queries += 1
             one._in_flight += 1
             one._idle.clear()
 
@@ -76,7 +72,7 @@ class Lifetime:
     async def run_nested(self, body: Callable[[Any], Any], handle: Any) -> Any:
         """Runs the body of a receipt that is a savepoint. If it fails, its tasks lose their access,
         because their writes would follow the rollback and commit with the request."""
-        nested, outer, before = Lifetime(self), _nested.get(), self._queries - self._in_flight
+        nested, outer = Lifetime(self), _nested.get()
         _nested.set((*outer, nested))
         try:
             return await awaited(body(handle))
@@ -84,12 +80,6 @@ class Lifetime:
             nested._has_ended = True
             if isinstance(error, Exception):
                 await nested._end()
-            # They may have been reads, so this does not fail the request.
-            if self._queries - before > nested._queries:
-                log.error(  # noqa: TRY400 - the body's error goes to its caller
-                    "a nested receipt has failed, and its rollback also undoes any writes of the "
-                    "queries that ran concurrently: await the receipt before other queries"
-                )
             raise
         finally:
             _nested.set(outer)

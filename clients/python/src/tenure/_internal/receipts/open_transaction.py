@@ -8,15 +8,15 @@ from __future__ import annotations
 import asyncio
 import itertools
 import threading
-import time
 import weakref
 from collections.abc import Hashable
 from contextvars import ContextVar
 from typing import Any, Callable, Protocol
 
 from tenure import clock
+from tenure._internal.receipts import endings
 from tenure._internal.receipts.levels import require_level
-from tenure._internal.receipts.statements import WRITES, Effect, Statement
+from tenure._internal.receipts.statements import DATA_VERBS, WRITES, Effect, Statement
 from tenure.errors import StaleSnapshot
 
 tick = itertools.count(1).__next__
@@ -32,10 +32,9 @@ is_own_statement: ContextVar[bool] = ContextVar("tenure_own_statement", default=
 
 def caller() -> int:
     """Identifies the running task or, without one, the thread."""
-    try:
-        return id(asyncio.current_task())
-    except RuntimeError:
-        return threading.get_ident()
+    # asyncio exports this function. Unlike the others, it does not raise, which is slow.
+    loop = asyncio._get_running_loop()
+    return threading.get_ident() if loop is None else id(asyncio.current_task(loop))
 
 
 class Session(Protocol):
@@ -49,11 +48,11 @@ class Session(Protocol):
 
     async def aflush(self) -> None: ...
 
+    def note_statement(self, sql: str) -> None: ...
 
-class JoinedLease(Protocol):
-    """A lease that is ended in the background after its transaction."""
+    def reload(self, locked_at: int) -> None: ...
 
-    def ending_wait(self) -> float: ...
+    async def areload(self, locked_at: int) -> None: ...
 
 
 class _Layer:
@@ -75,10 +74,15 @@ class OpenTransaction:
     is_shared = False
     """Whether it belongs to all tasks of a request or of a receipt's body."""
     has_written = has_locked = False
+    writes = 0
     is_aborted = False
     """Whether the database will only roll it back."""
+    has_stream = False
+    """Whether it has opened a server-side cursor, which another statement could cut short."""
     has_committed: bool | None = None
     """None until it has ended."""
+    used_at = 0.0
+    """When it was last used, on :func:`tenure.clock.monotonic`."""
     _snapshot_at: int | None = None
 
     def __init__(self, dialect: str = "", *, is_blind: bool = False) -> None:
@@ -97,7 +101,7 @@ class OpenTransaction:
         """The leases whose results wait for the commit, by name."""
         self.checks: list[Callable[[], None]] = []
         """Each raises if the transaction must not commit."""
-        self.leases: list[JoinedLease] = []
+        self.leases: list[endings.JoinedLease] = []
         """Those of its locks and results."""
 
     def set_dialect(self, dialect: str) -> None:
@@ -108,8 +112,19 @@ class OpenTransaction:
     def use(self) -> None:
         """Makes it visible to the caller's later calls."""
         self.users.add(caller())
+        self.used_at = clock.monotonic()
         if self not in (known := used.get()):
             used.set((*(it for it in known if it.has_committed is None), self))
+
+    def can_skip(self, sql: object) -> bool:
+        """Whether a statement need not be parsed and reported. After a write that no block
+        watches, further reads and writes tell nothing new."""
+        return (
+            self._layers[-1].has_writes
+            and not (self._is_mysql or self.is_shared or self.lock_blocks or running.get())
+            and type(sql) is str
+            and sql.startswith(DATA_VERBS)
+        )
 
     def check(self, statement: Statement, read_level: Callable[[], str]) -> None:
         """Raises for a statement that must not be sent. ``read_level`` asks the database."""
@@ -157,7 +172,9 @@ class OpenTransaction:
 
     def note_write(self) -> None:
         self.has_written = self._layers[-1].has_writes = True
+        self.writes += 1
         for block in self._blocks():
+            block.writes += 1
             if not block.is_muted:
                 self.add_writer(block)
 
@@ -226,6 +243,11 @@ class OpenTransaction:
         """Whether the holder of a lock could be waiting for its end."""
         return self.has_written or self.has_locked or bool(self.locks)
 
+    def is_unattended(self, seconds: float) -> bool:
+        """Whether it is a session's own, which nothing may ever end, and has been idle so long."""
+        is_own = bool(self.sessions) and not self.is_shared
+        return is_own and clock.monotonic() - self.used_at >= seconds
+
     def check_commit(self) -> None:
         for check in self.checks:
             check()
@@ -242,22 +264,18 @@ class OpenTransaction:
             self.has_committed = has_committed and not self.is_aborted
         for layer in self._layers:
             while layer.blocks:
-                layer.blocks.pop().transactions.pop(self, None)
+                block = layer.blocks.pop()
+                block.transactions.pop(self, None)
+                block.has_committed |= self.has_committed
         self.results, self.sessions, self.checks = {}, [], []
         while self._on_end:
             self._on_end.pop(0)(self.has_committed)
         leases, self.leases = self.leases, []
-        if leases and has_committed and caller() == threading.get_ident():
-            _wait_for_endings(leases)
-
-
-def _wait_for_endings(leases: list[JoinedLease]) -> None:
-    """The process may exit or freeze right after its commit, as in RQ and on AWS Lambda. A result
-    that is not stored by then would let its action write again. Never call it in a task."""
-    began = clock.monotonic()
-    for lease in leases:
-        while (waited := clock.monotonic() - began) < lease.ending_wait():
-            time.sleep(min(0.02, 0.0005 + waited / 4))
+        if leases and has_committed:
+            endings.expect(leases)
+            # In a task, whoever has called the commit knows how to wait.
+            if caller() == threading.get_ident():
+                endings.wait()
 
 
 def is_postgresql_error(error: BaseException | None) -> bool:
@@ -272,6 +290,11 @@ class Block:
     """Learns in which open transactions some code writes."""
 
     is_running = has_written = False
+    has_committed = False
+    """Whether some of its writes have committed."""
+    is_request = False
+    """Whether it is a whole handler, and not a lock's body or an action."""
+    writes = 0
     is_muted = False
     """True while a session flushes only changes that were pending before the block."""
     locked_at = 0

@@ -203,7 +203,11 @@ class Transaction:
 
     def _check_join(self, database: Database) -> None:
         if self.join is False and database.is_joined:
-            raise InvalidArgument("is False, but a transaction is open: end it first", "join")
+            raise InvalidArgument(
+                "is False, but a transaction is open: end it first. If it is the request's, list "
+                "the route in receipt_exclude, and in Django also use non_atomic_requests",
+                "join",
+            )
         if self.join is None and database.adapter._may_never_commit():
             raise InvalidArgument(
                 "the session has begun a transaction by itself, as it does for any read, and the "

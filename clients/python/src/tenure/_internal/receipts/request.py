@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Container
+import contextlib
+from collections.abc import Awaitable, Container, Iterator
 from contextvars import ContextVar
 from typing import Any, Callable, NoReturn
 
 from tenure._internal.receipts.ledger import Ledger
-from tenure._internal.receipts.open_transaction import OpenTransaction
+from tenure._internal.receipts.open_transaction import Block, OpenTransaction
 from tenure.errors import ReceiptError
 from tenure.receipts.adapter import Adapter, AsyncAdapter
 
@@ -36,7 +37,7 @@ class OpenRequest:
         self.has_session_failed = False
         """Whether ``session_dependency`` has rolled back, because the handler raised an error."""
         self.escape: ReceiptError | None = None
-        """The refusal of a write outside the receipt. The request then fails."""
+        """Why a write is not covered by the receipt, or is lost. The request then fails."""
         self.on_blocking_write: Callable[[], object] = bool
         """Called before a blocking session writes on the thread of the event loop."""
         self.before_commit: list[Callable[[Any], Awaitable[None]]] = []
@@ -63,6 +64,23 @@ class OpenRequest:
             f"must commit by itself, such as that of a fence, use {alternative}"
         )
         raise self.escape
+
+    @contextlib.contextmanager
+    def in_savepoint(self) -> Iterator[None]:
+        """Wraps a nested receipt. Its rollback also undoes what other tasks write meanwhile."""
+        own, before = Block(), self.transaction.writes
+        own.begin([])
+        try:
+            yield
+        except BaseException:
+            if self.transaction.writes - before > own.writes:
+                self.escape = ReceiptError(
+                    "a nested receipt has failed, and its rollback has undone writes that ran "
+                    "concurrently: await the receipt before other writes"
+                )
+            raise
+        finally:
+            own.finish()
 
     def end(self, *, has_committed: bool) -> None:
         self.has_committed = has_committed

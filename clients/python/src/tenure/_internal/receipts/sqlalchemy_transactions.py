@@ -5,15 +5,25 @@ A bare connection has no event after its commit, so it is followed only in a rec
 
 from __future__ import annotations
 
+import re
 import sys
+import threading
 import weakref
 from collections.abc import Hashable
-from typing import Any
+from typing import Any, Callable
 
 from sqlalchemy import event
 from sqlalchemy.engine import ExceptionContext
-from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
+from sqlalchemy.orm import (
+    InstanceState,
+    Mapper,
+    Session,
+    SessionTransaction,
+    SessionTransactionOrigin,
+)
 
+from tenure._internal.receipts import endings, session_users, stale_entities
+from tenure._internal.receipts.assignments import Assignments
 from tenure._internal.receipts.changes import pending_changes
 from tenure._internal.receipts.open_transaction import (
     Block,
@@ -33,6 +43,8 @@ _WRITE_ID = "SELECT txid_current_if_assigned()"
 _sessions: weakref.WeakKeyDictionary[Session, Followed] = weakref.WeakKeyDictionary()
 _connections: weakref.WeakKeyDictionary[Connection, OpenTransaction] = weakref.WeakKeyDictionary()
 
+_SETTING = re.compile(r"\s*(set\s|select\s+set_config\b)", re.IGNORECASE)
+
 
 class Followed:
     """One session."""
@@ -43,6 +55,8 @@ class Followed:
     """The task that has received the session or begun its transaction."""
     is_late = False
     """Whether its transaction may have a connection that is not followed."""
+    has_settings = False
+    """Whether it has run ``SET``, as for a tenant. A new transaction would lack that setting."""
 
     def __init__(self, session: Session) -> None:
         self._session = weakref.ref(session)
@@ -51,6 +65,10 @@ class Followed:
         """One for each of its connections."""
         self._has_connection = self._is_seen = False
         self._unflushed: list[tuple[Block, OpenTransaction]] = []
+        self.changed_by: weakref.WeakSet[Block] = weakref.WeakSet()
+        """The blocks that have added or changed one of its entities, from whichever task."""
+        self._run_async: Callable[..., None] | None = None
+        self._reloading = threading.RLock()
         weakref.finalize(session, _end_all, self._own, False).atexit = False
 
     def is_alive(self) -> bool:
@@ -94,6 +112,7 @@ class Followed:
             return
         is_first = bool(self._own) and not self._has_connection
         self._has_connection = True
+        self._run_async = getattr(connection.connection.dbapi_connection, "run_async", None)
         if not (connection.in_nested_transaction() or _commits_each_statement(connection)):
             follow(connection, self._own[0] if is_first else self._add_transaction())
 
@@ -105,6 +124,16 @@ class Followed:
             for block, transaction in unflushed:
                 block.undone(transaction)
         _end_all(self._own, has_committed)
+
+    def wait_for_endings(self) -> None:
+        """In the commit of an ``AsyncSession``, the driver's ``run_async`` can await."""
+        run_async, self._run_async = self._run_async, None
+        if not endings.are_expected():
+            return
+        if run_async is not None:
+            run_async(lambda _: endings.await_all())
+        else:
+            endings.wait()
 
     def changes(self) -> dict[Hashable, object]:
         session = self._session()
@@ -122,6 +151,37 @@ class Followed:
             # Subtasks may share the session as long as they only change entities. Their flushes
             # would collide.
             await facade.flush()
+
+    def reload(self, locked_at: int) -> None:
+        session = self._session()
+        if session is not None and _facade_of(session) is None and self._can_query():
+            # A handler may have passed one entity to several worker threads.
+            with self._reloading:
+                stale_entities.reload(session, locked_at)
+
+    async def areload(self, locked_at: int) -> None:
+        if (facade := _facade_of(self._session())) is None:
+            # A wait for the pool would block the event loop.
+            if self._has_connection or self.open_transactions() is not self._own:
+                self.reload(locked_at)
+        elif self._can_query():
+            await facade.run_sync(stale_entities.reload, locked_at)
+
+    def _can_query(self) -> bool:
+        if not (transactions := self.open_transactions()):
+            return not self.has_settings
+        return not any(it.is_aborted or it.has_stream for it in transactions)
+
+    def note_statement(self, sql: str) -> None:
+        self.has_settings = self.has_settings or bool(_SETTING.match(sql))
+        if (session := self._session()) is not None:
+            session_users.note_user(session)
+
+
+def own_sessions(visible: list[Followed]) -> list[Followed]:
+    """As :func:`.session_users.own_sessions`."""
+    alive = [session for it in visible if (session := it._session()) is not None]
+    return [_adopt(it) for it in session_users.own_sessions(alive)]
 
 
 def _end_all(transactions: list[OpenTransaction], has_committed: bool) -> None:
@@ -183,14 +243,18 @@ def _on_create(session: Session, created: SessionTransaction) -> None:
     if created.parent is None:
         found = followed(session)
         found.begin(session)
-        if not any(block.is_running for block in running.get()):
+        if not any(block.is_running and not block.is_request for block in running.get()):
             found.owner = found.owner or caller()
         for block in running.get():
             block.watch(found, is_new=True)
     elif created.origin is SessionTransactionOrigin.SUBTRANSACTION:
         # A flush begins.
         for block in running.get():
-            block.is_muted = block.has_only_earlier_changes(_adopt(session))
+            found = _adopt(session)
+            # The block may meet the session only now. No event tells who has deleted an entity.
+            if block not in found.changed_by and not session.deleted:
+                block.watch(found)
+            block.is_muted = block.has_only_earlier_changes(found)
 
 
 @event.listens_for(Session, "after_begin")
@@ -200,12 +264,31 @@ def _on_begin(session: Session, begun: SessionTransaction, connection: Connectio
 
 
 @event.listens_for(Session, "before_attach")
-def _on_add(session: Session, _: object) -> None:
+def _on_change(session: Session, *_: object) -> None:
     found = _adopt(session)
     for transaction in found.open_transactions():
         transaction.use()
     for block in running.get():
         block.watch(found)
+        found.changed_by.add(block)
+
+
+def _on_assignment(session: Session, state: InstanceState[Any]) -> None:
+    _on_change(session)
+    stale_entities.note_change(state)
+
+
+_assignments = Assignments(_on_assignment)
+event.listen(Session, "before_attach", lambda _, entity: _assignments.follow(type(entity)))
+event.listen(Mapper, "refresh", stale_entities.note_load, raw=True)
+
+
+@event.listens_for(Session, "loaded_as_persistent", raw=True)
+@event.listens_for(Session, "pending_to_persistent", raw=True)
+def _on_load(session: Session, state: InstanceState[Any]) -> None:
+    _assignments.follow(state.class_)
+    session_users.note_user(session)
+    stale_entities.note_load(state)
 
 
 @event.listens_for(Session, "before_flush")
@@ -213,6 +296,7 @@ def _on_flush(session: Session, *_: object) -> None:
     found = _adopt(session)
     if found.is_late and session.bind is not None:
         found.connect(session.connection())
+    stale_entities.check_changes(session)
 
 
 @event.listens_for(Session, "before_commit")
@@ -236,10 +320,13 @@ def _on_rollback(session: Session) -> None:
 
 @event.listens_for(Session, "after_transaction_end")
 def _on_end(session: Session, ended: SessionTransaction) -> None:
-    if ended.parent is None:
-        followed(session).end(has_committed=False)
     for block in running.get():
         block.is_muted = False
+    if ended.parent is None:
+        found = followed(session)
+        found.end(has_committed=False)
+        # The connection is back in its pool, so the wait may be cancelled.
+        found.wait_for_endings()
 
 
 # The events of a connection would slow each statement down more than these of the dialect do.
@@ -257,6 +344,11 @@ def _on_statement(_: object, sql: str, *more: Any) -> None:
         return
     # The session may have begun in another context, as in a dependency of FastAPI.
     transaction.use()
+    transaction.has_stream |= bool(context.execution_options.get("stream_results"))
+    if len(sessions := transaction.sessions) == 1:
+        sessions[0].note_statement(sql)
+    if transaction.can_skip(sql):
+        return
     statement = parse(sql)
     if statement.effect in transaction.ignored and not running.get():
         return

@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import functools
 import re
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from tenure._internal.receipts.sql_functions import is_built_in
@@ -33,9 +34,11 @@ class Statement(NamedTuple):
 
 WRITES = (Effect.WRITE, Effect.CALL)
 WRITE = Statement(Effect.WRITE)
+DATA_VERBS = ("SELECT ", "INSERT ", "UPDATE ", "DELETE ")
+"""As ORMs write them. A statement that begins with one can only read, lock or write."""
 
-_MAX_CACHED = 4096
-"""Longer statements usually contain their data, so they do not repeat."""
+_SHORT, _MAX_CACHED = 4096, 65536
+"""An ORM's joins are long, and repeat. Yet longer statements usually contain their data."""
 _SKIPPED = r"(?:\s|\(|--[^\n]*|/\*.*?\*/)*"
 _VERB = re.compile(rf"{_SKIPPED}(\w*)", re.DOTALL)
 _OPAQUE = re.compile(r"""--[^\n]*|/\*.*?\*/|'[^']*'|("[^"]*"|`[^`]*`)|\$(\w*)\$.*?\$\2\$""", re.S)
@@ -48,6 +51,8 @@ _CALL = re.compile(
     r"(\bas\s+|::\s*|\)\s*|\bindex\s+)?\b([a-z_][\w.]*)\s*\((?![\w\s,]*\)\s*as\s*(?:not\s+)?"
     r"(?:materialized\s*)?\()"
 )
+# With a leading \b, the search could not skip ahead to the word.
+_FROM = re.compile(r"from(?<!\wfrom)\b")
 _QUERIES = frozenset(["select", "with", "values", "table", "declare", "copy"])
 _HARMLESS = re.compile(
     "|begin|close|commit|deallocate|describe|end|explain|fetch|listen|move|pragma|prepare|reset"
@@ -60,7 +65,9 @@ _SAVEPOINTS = {"sav": Effect.SAVEPOINT, "rel": Effect.RELEASE, "rol": Effect.ROL
 def parse(sql: object) -> Statement:
     """An unknown kind of statement counts as a write."""
     text = sql if isinstance(sql, str) else _text_of(sql)
-    return _cached(text) if len(text) <= _MAX_CACHED else _parse(text)
+    if len(text) <= _SHORT:
+        return _cached(text)
+    return _cached_long(text) if len(text) <= _MAX_CACHED else _parse(text)
 
 
 def is_write(sql: object) -> bool:
@@ -99,11 +106,25 @@ def _parse(sql: str) -> Statement:
 
 
 _cached = functools.lru_cache(maxsize=1024)(_parse)
+_cached_long = functools.lru_cache(maxsize=64)(_parse)
 
 
 def _name_only(found: re.Match[str]) -> str:
     """Drops comments and strings. A quoted name gets a prefix, so that it is never a keyword."""
-    return "_" + re.sub(r"\W", "_", found[1][1:-1]) if found[1] else " "
+    if not (quoted := found[1]):
+        return " "
+    name = quoted[1:-1]
+    return "_" + (name if name.isascii() and name.isidentifier() else re.sub(r"\W", "_", name))
+
+
+def _calls(text: str) -> Iterator[re.Match[str]]:
+    """The matches of ``_CALL``. None contains a comma, so long lists of columns are skipped."""
+    end = 0
+    while (opening := text.find("(", end)) >= 0:
+        if (found := _CALL.search(text, max(end, text.rfind(",", end, opening)))) is None:
+            return
+        yield found
+        end = found.end()
 
 
 def _effect_of_query(text: str, verb: str) -> Effect:
@@ -111,9 +132,9 @@ def _effect_of_query(text: str, verb: str) -> Effect:
         return Effect.WRITE
     if (verb != "select" or ";" in text) and _CHANGE.search(text):
         return Effect.WRITE
-    for found in _CALL.finditer(text):
+    for found in _calls(text):
         if not (found[1] or is_built_in(found[2])):
             return Effect.CALL
-    if _ROW_LOCK.search(text):
+    if any(it in text for it in ("update", "share", "xact_lock")) and _ROW_LOCK.search(text):
         return Effect.LOCK
-    return Effect.READ if verb == "table" or re.search(r"\bfrom\b", text) else Effect.NONE
+    return Effect.READ if verb == "table" or _FROM.search(text) else Effect.NONE

@@ -8,6 +8,7 @@ import sys
 from contextvars import ContextVar
 from typing import Any
 
+from tenure._internal.receipts.imports import after_import
 from tenure._internal.receipts.open_transaction import OpenTransaction, Session, caller, used
 
 provided: ContextVar[tuple[Any, ...]] = ContextVar("tenure_provided_sessions", default=())
@@ -16,14 +17,32 @@ provided: ContextVar[tuple[Any, ...]] = ContextVar("tenure_provided_sessions", d
 
 @functools.cache
 def _follower(library: str) -> Any:
+    if library == "sqlalchemy":
+        # Another thread may be importing it, and will then import the follower. Taking the two
+        # modules' locks in the opposite order would deadlock.
+        importlib.import_module("sqlalchemy.orm")
     # With an import statement, each user's type checker would read these libraries.
     return importlib.import_module(f"tenure._internal.receipts.{library}_transactions")
 
 
+def follow_sqlalchemy() -> None:
+    """Its sessions cannot be listed, so they must be followed from their beginning."""
+    after_import("sqlalchemy.orm", _follow_sqlalchemy)
+
+
+def _follow_sqlalchemy() -> None:
+    if _has_sqlalchemy():
+        _follower("sqlalchemy")
+
+
+def _has_sqlalchemy() -> bool:
+    return "sqlalchemy.orm" in sys.modules and hasattr(sys.modules["sqlalchemy"], "Connection")
+
+
 def follow_libraries() -> None:
     """Follows the transactions of the libraries that the application has imported so far."""
-    if "sqlalchemy.orm" in sys.modules and hasattr(sys.modules["sqlalchemy"], "Connection"):
-        _follower("sqlalchemy")
+    # An import hook of the application may have preceded Tenure's.
+    _follow_sqlalchemy()
     if "django.db" in sys.modules and sys.modules["django"].VERSION >= (4, 2):
         _follower("django").follow_open_connections()
 
@@ -48,6 +67,11 @@ def transactions() -> list[OpenTransaction]:
 
 def sessions(around: list[OpenTransaction]) -> list[Session]:
     return [*provided.get(), *(session for it in around for session in it.sessions)]
+
+
+def own_sessions(known: list[Session]) -> list[Session]:
+    """The sessions with entities that only the caller uses. Some may not be among the known."""
+    return _follower("sqlalchemy").own_sessions(known) if _has_sqlalchemy() else []
 
 
 def shared_with_tasks(around: list[OpenTransaction]) -> object:

@@ -9,10 +9,11 @@ from __future__ import annotations
 import dataclasses
 import functools
 import importlib
-import inspect
 import json
 from contextvars import ContextVar
 from typing import Any, NamedTuple
+
+from tenure._internal.value.annotations import signature
 
 by_name: ContextVar[bool] = ContextVar("tenure_by_name", default=False)
 """Whether pydantic's fields go by their names, because their aliases work in one direction only."""
@@ -61,7 +62,7 @@ def takes_own_fields(kind: Any) -> bool:
     """Whether a constructor takes the values of its fields. With an ``InitVar``, a converter or an
     alias, it may want something else."""
     try:
-        inspect.signature(kind).bind(**{one.argument: 0 for one in fields(kind) if one.argument})
+        signature(kind).bind(**{one.argument: 0 for one in fields(kind) if one.argument})
     except (TypeError, ValueError):
         return False
     return not any(one.is_converted for one in fields(kind))

@@ -22,8 +22,11 @@ from typing import Any, Callable, Literal, Union, cast, get_args, get_origin
 from uuid import UUID
 
 from tenure._internal.value import models
+from tenure._internal.value.annotations import return_annotation
 
 _NONE = type(None)
+ATOMS = frozenset([str, int, float, bool, _NONE])
+"""The exact types that are their own plain form."""
 _UNIONS = (Union, getattr(types, "UnionType", Union))
 _LISTS = (
     list,
@@ -67,10 +70,10 @@ _DICTS = (
 
 
 def return_type(action: Callable[..., Any]) -> Any:
-    """The annotated return type of a function. Any if it has none, or if it cannot be resolved."""
+    """The type that a function's return annotation names, or Any if it cannot be resolved."""
     try:
         # The annotations of the arguments may name what only a type checker imports.
-        alone = types.SimpleNamespace(__annotations__={"return": action.__annotations__["return"]})
+        alone = types.SimpleNamespace(__annotations__={"return": return_annotation(action)})
         function: Any = inspect.unwrap(action)
         cells = zip(function.__code__.co_freevars, function.__closure__ or ())
         named = {name: cell.cell_contents for name, cell in cells if name in str(alone)}
@@ -107,9 +110,16 @@ def needs_name(kind: Any, seen: tuple[Any, ...] = ()) -> bool:
 
 def dump(value: Any) -> Any:
     """The plain form of a value. What has none stays as it is, for the encoder to refuse."""
+    kind: Any = type(value)
+    if kind in ATOMS:
+        return value
+    if kind is list:
+        return [item if type(item) in ATOMS else dump(item) for item in value]
+    if _is_only_record(kind):
+        return _dump_record(value)
     if isinstance(value, enum.Enum):
         return dump(value.value)
-    if value is None or isinstance(value, (str, int, float)):
+    if isinstance(value, (str, int, float)):
         return value
     if isinstance(value, (list, tuple, set, frozenset, collections.deque)):
         return [dump(item) for item in value]
@@ -126,11 +136,20 @@ def dump(value: Any) -> Any:
         return base64.b64encode(value).decode()
     if models.is_model(type(value)):
         return models.dump(value)
-    if models.is_record(type(value)):
-        names = [one.name for one in models.fields(value.__class__) if hasattr(value, one.name)]
-        left_out = _left_out(value)
-        return {name: dump(getattr(value, name)) for name in names if name not in left_out}
-    return value
+    return _dump_record(value) if models.is_record(type(value)) else value
+
+
+def _dump_record(value: Any) -> dict[str, Any]:
+    names = [one.name for one in models.fields(value.__class__) if hasattr(value, one.name)]
+    left_out = _left_out(value)
+    return {name: dump(getattr(value, name)) for name in names if name not in left_out}
+
+
+@functools.lru_cache(maxsize=256)
+def _is_only_record(kind: type) -> bool:
+    """Whether no other rule applies to a record's class, so that rows need not try them all."""
+    others = (str, int, float, list, dict, *_NAMED)
+    return models.is_record(kind) and not issubclass(kind, others) and not models.is_model(kind)
 
 
 def _left_out(record: Any) -> set[str]:
@@ -147,12 +166,18 @@ def _left_out(record: Any) -> set[str]:
 
 def load(kind: Any, data: Any) -> Any:
     """The value of a type in its plain form. Raises an exception if ``data`` is not one."""
+    if kind is Any or (type(data) is kind and kind in ATOMS):
+        return data
+    if type(kind) is type and _is_only_record(kind):
+        return _record(kind, _unbound_hints(kind), _of(dict, data))
     origin, arguments = get_origin(kind) or kind, get_args(kind)
+    if origin is list and arguments:
+        return [load(arguments[0], item) for item in _of(list, data)]
     if (origin in (typing.Annotated, typing.Final) and arguments) or hasattr(kind, "__supertype__"):
         return load(arguments[0] if arguments else kind.__supertype__, data)
     if type(origin).__name__ == "TypeAliasType":
         return load(_bound(origin.__value__, origin.__type_params__, arguments), data)
-    if kind in (Any, object, typing.Final) or isinstance(kind, typing.TypeVar):
+    if kind in (object, typing.Final) or isinstance(kind, typing.TypeVar):
         return data
     if origin in _UNIONS or origin is Literal:
         return _one_of(origin, arguments, data)
@@ -238,12 +263,17 @@ def _duration(text: str) -> timedelta:
 
 
 def _one_of(origin: Any, choices: tuple[Any, ...], data: Any) -> Any:
+    is_optional = origin is not Literal and choices[1:] == (_NONE,)
+    if is_optional and data is None and type(choices[0]) is type:
+        return None
     fitting = []
     for choice in choices:
         try:
             value = choice if origin is Literal else load(choice, data)
         except (TypeError, ValueError, ArithmeticError):
             continue
+        if is_optional and data is not None:
+            return value
         # A record with fewer fields may fit, too.
         if same(dump(value), data):
             return value
@@ -289,6 +319,11 @@ def _hints(kind: Any) -> dict[str, Any]:
     return typing.get_type_hints(kind, localns=names)
 
 
+@functools.lru_cache(maxsize=256)
+def _unbound_hints(kind: Any) -> dict[str, Any]:
+    return {name: _bound(one, (), ()) for name, one in _hints(kind).items()}
+
+
 def _bound(kind: Any, parameters: tuple[Any, ...], arguments: tuple[Any, ...]) -> Any:
     """A type with the arguments of its generic class in place of the parameters."""
     given = dict(zip(parameters, arguments))
@@ -300,9 +335,12 @@ def _bound(kind: Any, parameters: tuple[Any, ...], arguments: tuple[Any, ...]) -
 
 def same(one: Any, other: Any) -> bool:
     """Whether a replay of ``one`` may be ``other``."""
-    if one is other or (type(one) is type(other) and isinstance(one, (str, int))):
+    if one is other or (type(one) is type(other) and isinstance(one, (str, int, float))):
         return one is other or bool(one == other)
-    if models.is_model(type(one)) and one == other:
+    kind: Any = type(one)
+    if kind is list:
+        return isinstance(other, list) and len(one) == len(other) and all(map(same, one, other))
+    if not _is_only_record(kind) and models.is_model(kind) and one == other:
         return True
     if (state := models.state(one)) is not None:
         replayed = models.state(other) or {}
