@@ -2,8 +2,8 @@
  * A batch consumer that sends one mail per message ID. It dead-letters a message that can never
  * succeed, and seeks back to the first message that may succeed later.
  *
- * A failure does not stop the later messages of a poll. Where order matters, pass a `signal` to
- * `onceMany`, and abort it in the action that fails.
+ * A failure stops the later messages of a poll, so that they keep their order. If the order does not
+ * matter, pass `independent: true`.
  */
 
 import assert from "node:assert/strict";
@@ -48,7 +48,7 @@ export async function consumeBatches(client: Client, topic: Partition, mailbox: 
           await mailbox.send(message.id);
         }
       },
-      { fingerprint: (message) => portableFingerprint(message.body), onError: "abandon" },
+      { fingerprint: (message) => portableFingerprint(message.body) },
     );
     for (const [index, { outcome, error }] of outcomes.entries()) {
       const message = messages[index] ?? assert.fail("each outcome has a message");

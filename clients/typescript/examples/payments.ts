@@ -32,8 +32,6 @@ app.post("/payments", middleware, express.json(), async (request, response) => {
     return;
   }
   const charge = JSON.stringify({ account: request.get("x-account"), key: lease.key, cents });
-  // If anything fails from here on, the next request is told that this one may have run.
-  lease.keep();
   const isCharged =
     lease.mayHaveRun && (await readFile(ledger, "utf8")).split("\n").includes(charge);
   if (!isCharged) {

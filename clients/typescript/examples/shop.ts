@@ -19,7 +19,7 @@ import { withTransaction } from "tenure/receipts";
 /** Step 1: a retry gets the stored response. A crash just after a commit can still repeat a write. */
 export const PLAIN: IdempotencyOptions = {
   optional: true, // today's clients send no key
-  allowAnonymous: true, // a request without a valid token gets the application's own 401
+  allowAnonymous: true, // public routes need no user
   exclude: ["/auth/*", "/graphql"], // routes that issue credentials, and see graphql.ts
 };
 

@@ -12,16 +12,18 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 
 import type { Client } from "./client/client.js";
 import { HeldResponse } from "./idempotency/held.js";
-import { admit, answer } from "./idempotency/node.js";
+import { admit, answer, headOf } from "./idempotency/node.js";
 import type { HandlerResponse, IdempotencyOptions, MaybePrincipal } from "./idempotency/options.js";
 import type { Problem } from "./idempotency/problem.js";
 import { RequestGuard } from "./idempotency/request-guard.js";
 import { runningOf } from "./idempotency/requests.js";
-import { watchRouterErrors } from "./idempotency/router-errors.js";
+import { watchExpressErrors } from "./idempotency/router-errors.js";
 import { Running } from "./idempotency/running.js";
+import type { RouteName } from "./idempotency/warnings.js";
 import type { Lease } from "./lease/hold.js";
 
 export type { FallbackOptions } from "./idempotency/options.js";
+export { ANONYMOUS } from "./idempotency/principal.js";
 export { transactionOf } from "./idempotency/requests.js";
 export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 
@@ -61,9 +63,9 @@ export function failResponse(request: IncomingMessage, error?: unknown): void {
 }
 
 /**
- * An Express error middleware that passes a handler's error to Tenure. `Unsure` needs it, and so
- * does `rollbackOnError` if Express's package `router` is older than 2.3. Add it after the routes, and before your own error handlers:
- * `app.use(reportErrors)`.
+ * An Express error middleware that passes a handler's error to Tenure. It is needed if Express's
+ * package `router` is older than 2.3, and in NestJS. Add it after the routes, and before your own
+ * error handlers: `app.use(reportErrors)`.
  */
 export function reportErrors(
   error: unknown,
@@ -71,10 +73,7 @@ export function reportErrors(
   _response: ServerResponse,
   next: (error: unknown) => void,
 ): void {
-  const running = runningOf(request);
-  if (running !== undefined) {
-    running.thrown = error;
-  }
+  runningOf(request)?.noteError(error);
   next(error);
 }
 
@@ -97,17 +96,11 @@ export function idempotency<R extends IncomingMessage>(
   options: IdempotencyOptions<R> = {},
 ): ExpressIdempotency<R> {
   const guard = new RequestGuard(client, service, principal, options);
-  if (options.receipt !== undefined) {
-    watchRouterErrors();
-  }
+  watchExpressErrors();
   const run = async (request: R, response: ServerResponse, next: () => void) => {
-    const admitted = await admit(guard, request, request, response);
+    const admitted = await admit(guard, request, request, response, () => routeOf(request)?.path);
     if (admitted instanceof Running) {
-      admitted.route = () => {
-        // Two routers may have the same template.
-        const { route } = request as { route?: { path: unknown } };
-        return route && { id: route, path: String(route.path) };
-      };
+      admitted.route = () => routeOf(request);
       new HeldResponse(admitted, response);
       admitted.enter(next);
     } else if (admitted === "pass") {
@@ -118,10 +111,21 @@ export function idempotency<R extends IncomingMessage>(
     }
   };
   const middleware = (request: R, response: ServerResponse, next: (error?: unknown) => void) => {
-    run(request, response, next).catch(next);
+    if (guard.covers(headOf(request))) {
+      run(request, response, next).catch(next);
+    } else {
+      next();
+    }
   };
   return Object.assign(middleware, {
     drain: () => guard.drain(),
     nameOf: (account: string, key: string) => guard.nameOf(account, key),
   });
+}
+
+/** Before the handler, Express knows the route only if the middleware was added to that route. */
+function routeOf(request: IncomingMessage): RouteName | undefined {
+  // Two routers may have the same template.
+  const { route } = request as { route?: { path: unknown } };
+  return route && { id: route, path: String(route.path) };
 }

@@ -11,19 +11,24 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 
 import type { Client } from "./client/client.js";
 import { HeldResponse } from "./idempotency/held.js";
-import { type HeaderMap, admit, answer, setFields, toFields } from "./idempotency/node.js";
+import { type HeaderMap, admit, answer, headOf, setFields, toFields } from "./idempotency/node.js";
 import type { HandlerResponse, IdempotencyOptions, MaybePrincipal } from "./idempotency/options.js";
 import type { Problem } from "./idempotency/problem.js";
 import { RequestGuard } from "./idempotency/request-guard.js";
 import { runningOf } from "./idempotency/requests.js";
+import { watchFastifyErrors } from "./idempotency/router-errors.js";
 import { Running } from "./idempotency/running.js";
 import type { Field, Reply } from "./idempotency/stored.js";
 import { routeNamed } from "./idempotency/warnings.js";
 import type { Lease } from "./lease/hold.js";
 
 export type { FallbackOptions } from "./idempotency/options.js";
+export { ANONYMOUS } from "./idempotency/principal.js";
 export { transactionOf } from "./idempotency/requests.js";
 export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
+
+// A request's hook cannot add the hook `onError`, and a handler may throw what is no `Error`.
+watchFastifyErrors();
 
 /** The part of Fastify's request that this hook uses. */
 export interface FastifyRequest {
@@ -98,10 +103,10 @@ export function idempotency<R extends FastifyRequest>(
 ): FastifyIdempotency<R> {
   const guard = new RequestGuard(client, service, principal, options);
   const run = async (request: R, reply: FastifyReply, next: () => void) => {
-    const admitted = await admit(guard, request, request.raw, reply.raw);
+    const route = routeNamed((request as { routeOptions?: { url?: unknown } }).routeOptions?.url);
+    const admitted = await admit(guard, request, request.raw, reply.raw, () => route?.path);
     if (admitted instanceof Running) {
-      admitted.route = () =>
-        routeNamed((request as { routeOptions?: { url?: unknown } }).routeOptions?.url);
+      admitted.route = () => route;
       hold(reply, admitted);
       admitted.enter(next);
     } else if (admitted === "pass") {
@@ -113,6 +118,10 @@ export function idempotency<R extends FastifyRequest>(
   // The hook must not be async. Fastify would go on to the handler unless the answer is written
   // already, and any `onSend` hook may delay that.
   const hook = (request: R, reply: FastifyReply, _: unknown, next: (error?: Error) => void) => {
+    if (!guard.covers(headOf(request.raw))) {
+      next();
+      return;
+    }
     run(request, reply, next).catch((error: unknown) => {
       next(error instanceof Error ? error : new Error(String(error)));
     });
@@ -136,7 +145,7 @@ function hold(reply: FastifyReply, running: Running): void {
       error = given;
       // `handlerTimeout` ends the response of a handler that still runs.
       if ("code" in given && given.code === "FST_ERR_HANDLER_TIMEOUT") {
-        running.lease.keep();
+        running.noteTimeout();
       }
     }
   };
@@ -159,7 +168,7 @@ function hold(reply: FastifyReply, running: Running): void {
   };
   new HeldResponse(running, reply.raw, {
     outer: toFields(reply.getHeaders()),
-    error: () => error,
+    error: () => error ?? running.thrown,
     hasStreamed: () => hasStreamed,
     select: (sent) => [
       ...sent.filter(([name]) => OF_THE_BODY.test(name)),

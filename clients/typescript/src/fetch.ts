@@ -16,10 +16,11 @@ import type { Problem } from "./idempotency/problem.js";
 import { RequestGuard } from "./idempotency/request-guard.js";
 import { runningOf } from "./idempotency/requests.js";
 import { Running } from "./idempotency/running.js";
-import { admit, readBody, respond, toResponse } from "./idempotency/web.js";
+import { admit, headOf, readBody, respond, toResponse } from "./idempotency/web.js";
 import type { Lease } from "./lease/hold.js";
 
 export type { FallbackOptions } from "./idempotency/options.js";
+export { ANONYMOUS } from "./idempotency/principal.js";
 export { transactionOf } from "./idempotency/requests.js";
 export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 
@@ -97,6 +98,9 @@ export function idempotency<R extends Request = Request>(
 ): FetchIdempotency<R> {
   const guard = new RequestGuard(client, service, principal, options);
   const run = async (request: R, route: object, handler: () => Response | Promise<Response>) => {
+    if (!guard.covers(headOf(request))) {
+      return handler();
+    }
     const disconnect = new HiddenDisconnect(request.signal);
     const admitted = await admit(guard, request, request, (limit) =>
       readBody(request.clone(), limit),

@@ -8,16 +8,25 @@
 
 import type { Client } from "./client/client.js";
 import { HiddenDisconnect } from "./idempotency/disconnect.js";
+import { statusOf } from "./idempotency/finality.js";
 import type { HandlerResponse, IdempotencyOptions, MaybePrincipal } from "./idempotency/options.js";
 import type { Problem } from "./idempotency/problem.js";
 import { RequestGuard } from "./idempotency/request-guard.js";
 import { runningOf } from "./idempotency/requests.js";
 import { Running } from "./idempotency/running.js";
-import { routeNamed } from "./idempotency/warnings.js";
-import { type RequestBody, admit, readBody, respond, toResponse } from "./idempotency/web.js";
+import { type RouteName, routeNamed } from "./idempotency/warnings.js";
+import {
+  type RequestBody,
+  admit,
+  headOf,
+  readBody,
+  respond,
+  toResponse,
+} from "./idempotency/web.js";
 import type { Lease } from "./lease/hold.js";
 
 export type { FallbackOptions } from "./idempotency/options.js";
+export { ANONYMOUS } from "./idempotency/principal.js";
 export { transactionOf } from "./idempotency/requests.js";
 export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 
@@ -86,9 +95,15 @@ export function idempotency<C extends HonoContext>(
   const guard = new RequestGuard(client, service, principal, options);
   const run = async (context: C, next: () => Promise<void>): Promise<Response | undefined> => {
     const { req } = context;
+    if (!guard.covers(headOf(req.raw))) {
+      await next();
+      return undefined;
+    }
     const disconnect = new HiddenDisconnect(req.raw.signal);
     const read = (limit: number) => readRequest(req, limit, disconnect.signal);
-    const admitted = await admit(guard, context, req.raw, read);
+    let matched: RouteName | undefined;
+    const template = async () => (matched = await routeOf(context))?.path;
+    const admitted = await admit(guard, context, req.raw, read, template);
     if (admitted === "pass") {
       await next();
       return undefined;
@@ -98,7 +113,7 @@ export function idempotency<C extends HonoContext>(
     if (!(admitted instanceof Running)) {
       return replace(context, toResponse(admitted, outer));
     }
-    admitted.route = () => routeNamed((req as { routePath?: unknown }).routePath);
+    admitted.route = () => routeNamed((req as { routePath?: unknown }).routePath) ?? matched;
     disconnect.hide(req.raw, admitted);
     const handle = async () => {
       await next();
@@ -107,8 +122,8 @@ export function idempotency<C extends HonoContext>(
       }
       const { error, res: response } = context;
       // Hono's `timeout` throws this in the place of a handler that still runs.
-      if (error !== undefined && "getResponse" in error && [408, 504].includes(response.status)) {
-        admitted.lease.keep();
+      if (error !== undefined && "getResponse" in error && isTimeout(statusOf(error))) {
+        admitted.noteTimeout();
       }
       return { response, error };
     };
@@ -120,6 +135,22 @@ export function idempotency<C extends HonoContext>(
     drain: () => guard.drain(),
     nameOf: (account: string, key: string) => guard.nameOf(account, key),
   });
+}
+
+function isTimeout(status: number | undefined): boolean {
+  return status === 408 || status === 504;
+}
+
+/** The route that a request will reach. Older versions of Hono lack this helper. */
+async function routeOf(context: HonoContext): Promise<RouteName | undefined> {
+  try {
+    const { matchedRoutes } = await import("hono/route");
+    const routes = matchedRoutes(context as never).filter(({ method }) => method !== "ALL");
+    return routeNamed(routes[0]?.path);
+  } catch {
+    // This package has found another copy of Hono than the application's.
+    return undefined;
+  }
 }
 
 function replace(context: HonoContext, response: Response): Response {

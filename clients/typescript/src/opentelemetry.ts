@@ -17,7 +17,7 @@ import {
   trace,
 } from "@opentelemetry/api";
 
-import type { Telemetry, Trace, Watch } from "./call/trace.js";
+import type { Holding, Telemetry, Trace, Watch } from "./call/trace.js";
 import type { Client } from "./client/client.js";
 import type { Running } from "./idempotency/running.js";
 import type { Key } from "./value/commands.js";
@@ -118,7 +118,7 @@ class Instruments implements Telemetry {
     }
   }
 
-  async call<Held extends { readonly tookOver: unknown }, T, R>(
+  async call<Held extends Holding, T, R>(
     { key, operation, scope }: { operation: "once" | "lock"; scope: string; key: Key },
     action: (held: Held) => T | Promise<T>,
     run: (action: (held: Held) => Promise<T>) => Promise<R>,
@@ -235,6 +235,7 @@ class Call implements Watch {
   #phase: { span: Span | undefined; histogram: Histogram; began: number } | undefined;
   #outcome: string | undefined;
   #errorType: string | undefined;
+  #route: string | undefined;
   #tookOver = false;
 
   constructor(instruments: Instruments, operation: string, scope: string) {
@@ -251,6 +252,10 @@ class Call implements Watch {
     }
   }
 
+  route(template: string | undefined): void {
+    this.#route = template;
+  }
+
   wait(key: Key): void {
     this.begin();
     if (this.#instruments.includeKeys) {
@@ -259,8 +264,8 @@ class Call implements Watch {
     this.#beginPhase("tenure.acquire", this.#instruments.waits);
   }
 
-  act(held: { readonly tookOver: unknown }): void {
-    this.#tookOver = held.tookOver !== null;
+  act(held: Holding): void {
+    this.#tookOver = held.isTakeover ?? held.tookOver !== null;
     this.#action = this.#beginPhase("tenure.action", this.#instruments.actions);
   }
 
@@ -301,6 +306,7 @@ class Call implements Watch {
     const labels = {
       ...this.#labels,
       "tenure.outcome": outcome,
+      ...(this.#route !== undefined && { route: this.#route }),
       ...(this.#tookOver && { "tenure.took_over": true }),
     };
     this.#instruments.harmless(() => {

@@ -29,6 +29,7 @@ import { type Invocation, Invocations } from "./adapters/invocations.js";
 import { now as leaseClock } from "./call/clock.js";
 import type { Client } from "./client/client.js";
 import { Lease } from "./lease/hold.js";
+import { recordAfterCommit } from "./once/joined.js";
 import type { Payload, RecordComplete, Replay } from "./value/answers.js";
 import { sha256 } from "./value/bytes.js";
 import { type Codec, decode, json, markOf } from "./value/codec.js";
@@ -208,7 +209,16 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
       const key = await recordKey(idempotencyKey);
       await this.#client.complete(this.#scope, key, token, payload, options);
     } else {
-      await lease.complete(payload, options).finally(() => lease.end());
+      const complete = () =>
+        lease.complete(payload, { ...options, join: false }).finally(() => lease.end());
+      for (const transaction of lease.uncommittedAround) {
+        lease.join(transaction.join({}));
+      }
+      if (lease.joins === undefined) {
+        await complete();
+      } else {
+        recordAfterCommit(this.#client.cluster, lease, payload, complete, false);
+      }
     }
     if (failure !== undefined) {
       throw failure;

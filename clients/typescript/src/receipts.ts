@@ -5,9 +5,11 @@ import type { Db } from "./receipts/database.js";
 import type { PgClient, PgPool } from "./receipts/postgres.js";
 import { Steps } from "./receipts/steps.js";
 import { type TransactionOptions, transact } from "./receipts/transaction.js";
-import { json } from "./value/codec.js";
+import { type Codec, json } from "./value/codec.js";
 import { type Key, keyText } from "./value/commands.js";
 import { InvalidArgument } from "./value/errors.js";
+import type { Returned } from "./value/json-form.js";
+import { refusePlaceholder } from "./value/placeholders.js";
 
 export type {
   AdapterOptions,
@@ -34,32 +36,36 @@ export interface ReceiptOptions extends TransactionOptions {
  * row. It needs no cluster. If the scope and key already have a receipt for this `step`, even one
  * from `lease.transaction`, returns its result without running `body`. The default codec is `json`.
  */
-export function transaction<T, Tx>(
+export function transaction<T, Tx, Own extends Codec | undefined = undefined>(
   db: ReceiptAdapter<Tx>,
   scope: string,
   key: Key,
   body: (tx: Tx) => T | Promise<T>,
-  options?: ReceiptOptions,
-): Promise<T>;
-export function transaction<T, C extends PgClient = PgClient>(
+  options?: ReceiptOptions & { readonly codec?: Own },
+): Promise<Returned<T, Own>>;
+export function transaction<
+  T,
+  C extends PgClient = PgClient,
+  Own extends Codec | undefined = undefined,
+>(
   db: PgPool<C> | C,
   scope: string,
   key: Key,
   body: (tx: C) => T | Promise<T>,
-  options?: ReceiptOptions,
-): Promise<T>;
+  options?: ReceiptOptions & { readonly codec?: Own },
+): Promise<Returned<T, Own>>;
 /**
  * Runs `body` in a savepoint of `tx`, the request's transaction from `transactionOf`, and writes
  * its result there as a receipt. If the scope and key already have a receipt for this `step`,
  * returns its result without running `body`. The writes commit when the request commits.
  */
-export function transaction<T, Tx extends object>(
+export function transaction<T, Tx extends object, Own extends Codec | undefined = undefined>(
   tx: Tx,
   scope: string,
   key: Key,
   body: (tx: Tx) => T | Promise<T>,
-  options?: ReceiptOptions,
-): Promise<T>;
+  options?: ReceiptOptions & { readonly codec?: Own },
+): Promise<Returned<T, Own>>;
 export async function transaction<T, Tx>(
   db: Db<Tx>,
   scope: string,
@@ -73,7 +79,7 @@ export async function transaction<T, Tx>(
   if (fingerprint !== undefined) {
     checkName(fingerprint, "fingerprint", /^[\da-f]{16,128}$/i, "16 to 128 hex digits");
   }
-  const owner = { scope, key: keyText(key), fingerprint, codec: json };
+  const owner = { scope, key: refusePlaceholder(keyText(key)), fingerprint, codec: json };
   return transact(owner, new Steps(), db, body, options);
 }
 

@@ -22,31 +22,16 @@ const transport: Transport = (_address, { method }, _credential, observer) => {
   return { answer, cancel };
 };
 
-test("with a home node, only a dial to a silent leader that has an alternative ends at the dial timeout", async (t) => {
-  const ended: [string, unknown][] = [];
-  // The timers fire in this order, so the others would end before the last case.
-  for (const [name, endpoints, address, hasHome, isHome] of [
-    ["no home node", "a:1,b:1", "http://a:1", false, false],
-    ["one endpoint", "a:1", "http://a:1", true, false],
-    ["a follower", "a:1,b:1", "http://b:1", true, false],
-    ["home", "a:1,b:1", "http://a:1", true, true],
-    ["a leader that responds", "a:1,b:1", "http://a:1", true, false],
-    ["the leader", "a:1,b:1", "http://a:1", true, false],
-  ] as const) {
-    const route = new Route(endpoints, { followLeader: true, tls: false });
+test("a dial that no rule leaves ends at the dial timeout", async () => {
+  for (const hasRegion of [false, true]) {
+    const route = new Route("a:1,b:1", { followLeader: true, tls: false });
     const secrets = new Secrets({});
-    const http = new Http(route, { transport, dialTimeoutMs: 20, secrets, hasRegion: true });
-    await http.meet(address, 20_000);
-    await http.send(address, { method: "GET", path: "/livez", isHome: hasHome }, 4000).answer;
-    const flight = http.send(address, { method: "POST", path: "/v1/complete", isHome }, 4000);
-    void flight.answer.then((event) => ended.push([name, event.kind === "failed" && event.sent]));
-    if (name === "a leader that responds") {
-      await http.probe(address, 20_000);
-    }
-    t.after(() => {
-      flight.cancel(new Error("enough"));
-    });
+    const http = new Http(route, { transport, dialTimeoutMs: 20, secrets, hasRegion });
+    await http.meet("http://a:1", 20_000);
+    let ended: unknown;
+    const flight = http.send("http://a:1", { method: "POST", path: "/v1/complete" }, 4000);
+    void flight.answer.then((event) => (ended = event.kind === "failed" && event.sent));
+    await until(() => ended !== undefined);
+    assert.equal(ended, false, "it has failed unsent");
   }
-  await until(() => ended.length > 0);
-  assert.deepEqual(ended, [["the leader", false]]);
 });

@@ -155,7 +155,7 @@ test("a consumer seeks back to a held message, and moves on after a permanent er
   assert.deepEqual(await exited, [0, null]);
   assert.deepEqual(JSON.parse(readFileSync(FILE, "utf8")), {
     payments: [],
-    mails: ["a", "b", "held"],
+    mails: ["a", "held", "b"],
     offset: 6,
     dead: [1, 3],
   });

@@ -8,6 +8,7 @@ import { type Effect, effectOf } from "../src/receipts/sql/effects.js";
 const STATEMENTS: Record<Effect, string[]> = {
   none: ["SAVEPOINT a", "rollback to a", "SET LOCAL ROLE b", "SELECT 1", "SELECT now();"],
   read: [
+    "SELECT nextval('s') FROM t",
     "/* update */ SELECT count(*), coalesce(max(n), 0) FROM t WHERE a IN (1) AND b = 'delete f(x)'",
     'SELECT "update", updated_at, n::numeric(9, 2) FROM t -- insert into',
     "WITH r(n) AS (SELECT n FROM t) (SELECT * FROM r) UNION (SELECT CAST(1 AS char(2)))",
@@ -19,7 +20,7 @@ const STATEMENTS: Record<Effect, string[]> = {
     "SELECT pg_advisory_xact_lock(1)",
     "LOCK TABLE t",
   ],
-  call: ["SELECT deposit(1)", 'SELECT * FROM app."Deposit" (1)', "SELECT nextval('s')"],
+  call: ["SELECT deposit(1)", 'SELECT * FROM app."Deposit" (1)'],
   write: [
     " insert into t values (1)",
     "-- note\nUPDATE t SET n = 1",

@@ -18,6 +18,7 @@ interface Combination {
   readonly manual: boolean;
   readonly grant: "fresh" | "took_over" | "resumed";
   readonly receipt: boolean;
+  readonly asked: boolean;
 }
 
 type Values = Readonly<Record<string, readonly unknown[]>>;
@@ -49,7 +50,16 @@ function matches(combination: Combination, when: Values): boolean {
   );
 }
 
-function factsOf({ grant, kept, lease, lock, manual, on_error, receipt }: Combination): Facts {
+function factsOf({
+  asked,
+  grant,
+  kept,
+  lease,
+  lock,
+  manual,
+  on_error,
+  receipt,
+}: Combination): Facts {
   return {
     acquired: {
       tookOver: grant === "took_over" ? ({} as TookOver) : null,
@@ -62,6 +72,7 @@ function factsOf({ grant, kept, lease, lock, manual, on_error, receipt }: Combin
     onError: on_error === "unset" ? undefined : on_error,
     hasReceipt: receipt,
     isLock: lock,
+    wasAsked: asked,
   };
 }
 

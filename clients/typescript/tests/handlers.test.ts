@@ -170,3 +170,23 @@ test("express: a handler commits after its application has recovered from an ear
   await once(server, "listening");
   assert.equal((await ask(server.address() as AddressInfo)).status, 200);
 });
+
+test("hono: without routePath, as in Hono 5, each unused receipt's route is named", async () => {
+  const warnings: string[] = [];
+  const options = { receipt: pool, log: { warn: (line: string) => warnings.push(line) } };
+  const app = new Hono()
+    .use((context, next) => {
+      Object.defineProperty(context.req, "routePath", { value: undefined });
+      return next();
+    })
+    .use(forHono.idempotency(new Node().client(), "shop", newAttempt, options))
+    .post("/a/:id", (context) => context.text(""))
+    .post("/b", (context) => context.text(""));
+  for (const path of ["/a/1", "/a/2", "/b"]) {
+    await app.request(path, { method: "POST", headers });
+  }
+  assert.deepEqual(
+    warnings.map((line) => line.split('"')[1]),
+    ["/a/:id", "/b"],
+  );
+});

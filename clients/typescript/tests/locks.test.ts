@@ -108,7 +108,7 @@ test("a lock that waits for an unreachable cluster warns", async () => {
   await assert.rejects(waiting, { name: "AbortError" });
 });
 
-test("a lost lock aborts its signal and throws, and a lost withLease warns", async () => {
+test("a lost lock aborts its signal and throws, and so does a lost withLease", async () => {
   const [node, warnings] = [new Node(), [] as string[]];
   const client = node.client({ log: { info: never, warn: (message) => warnings.push(message) } });
   node.answers["/v1/extend"] = node.answers["/v1/release"] = () => respond(409, lost("stolen"));
@@ -120,7 +120,7 @@ test("a lost lock aborts its signal and throws, and a lost withLease warns", asy
     expected,
   );
   assert.equal(warnings.length, 0);
-  assert.equal(await client.withLease("s", "k", () => 1), 1);
+  await assert.rejects(client.withLease("s", "k", String), expected);
   assert.match(warnings.join(), /token 7 was lost/);
 });
 

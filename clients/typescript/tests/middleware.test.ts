@@ -13,6 +13,7 @@ import {
   FRAMEWORKS,
   type Handled,
   type Handler,
+  NOBODY,
   ask,
 } from "./services.js";
 
@@ -33,9 +34,12 @@ interface Case {
     optional?: boolean;
     request_limit?: number;
     response_limit?: number;
+    allow_anonymous?: boolean;
+    any_host?: boolean;
+    unstored_headers?: string[];
   };
   readonly steps: {
-    request: Asked;
+    request: Asked & { anonymous?: boolean };
     handler?: Handled & { body_base64?: string };
     answer: Expected;
   }[];
@@ -67,6 +71,9 @@ function check(answered: Answered, expected: Expected): void {
   const { headers } = answered;
   const message = `${String(answered.status)} ${answered.body}`;
   assert.equal(answered.status, problem?.status ?? expected.status, message);
+  for (const [name, value] of expected.headers ?? []) {
+    assert.equal([headers[name]].flat().join(", "), value, name);
+  }
   if (problem !== undefined) {
     assert.equal(headers["content-type"], "application/problem+json");
     const document = JSON.parse(answered.body) as Record<string, unknown>;
@@ -80,9 +87,6 @@ function check(answered: Answered, expected: Expected): void {
     expected.body_base64 === undefined ? answered.body : answered.bytes.toString("base64");
   assert.equal(body, expected.body_base64 ?? expected.body);
   assert.equal(headers["idempotent-replayed"], expected.replayed === true ? "true" : undefined);
-  for (const [name, value] of expected.headers ?? []) {
-    assert.equal([headers[name]].flat().join(", "), value, name);
-  }
   for (const name of expected.without ?? []) {
     assert.ok(!(name in headers), name);
   }
@@ -93,7 +97,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     for (const { name, settings = {}, steps } of cases) {
       test(name, async () => {
         let [handled, runs] = [undefined as Case["steps"][0]["handler"], 0];
-        const me = newUser();
         const service = await start(
           client,
           ({ body, path }) => {
@@ -110,14 +113,18 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
             strict: settings.strict ?? false,
             requestLimit: settings.request_limit ?? 1000,
             responseLimit: settings.response_limit ?? 1000,
+            allowAnonymous: settings.allow_anonymous ?? false,
+            anyHost: settings.any_host ?? false,
+            unstoredHeaders: settings.unstored_headers ?? [],
           },
+          newUser(),
         );
         for (const step of steps) {
           handled = step.handler;
           const before = runs;
-          const { account = "ada" } = step.request;
-          const mine = account && `${me} ${account}`;
-          check(await ask(service, { ...step.request, account: mine }), step.answer);
+          const { account = "ada", anonymous = false } = step.request;
+          const asked = { ...step.request, account: anonymous ? NOBODY : account };
+          check(await ask(service, asked), step.answer);
           assert.equal(runs - before, handled === undefined ? 0 : 1);
         }
         await service.close();

@@ -166,7 +166,8 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
       spans("tenure.request").map(({ attributes }) => attributes["tenure.outcome"]),
       outcomes,
     );
-    assert.equal((await calls())["request payments internal"], 2);
+    const route = framework === "fastify" ? " *" : "";
+    assert.equal((await calls())[`request payments internal${route}`], 2);
     await client.close();
   });
 }

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { type IdempotencyOptions, idempotency } from "../src/fetch.js";
-import { Node, endingAt, remembering } from "./scripted.js";
+import { Node, REPLAY, endingAt, respond } from "./scripted.js";
 import { FRAMEWORKS, ask } from "./services.js";
 
 function post(node: Node, handler: () => Response, options: IdempotencyOptions = {}) {
@@ -17,12 +17,13 @@ function post(node: Node, handler: () => Response, options: IdempotencyOptions =
 test("Next.js's copy of a cookie is neither stored nor replayed", async () => {
   const name = "x-middleware-set-cookie";
   const login = () => new Response("", { headers: { [name]: "session=secret" } });
-  const [node, earlier] = [remembering(), remembering()];
+  const [node, earlier] = [new Node(), new Node()];
   assert.ok((await post(node, login)).headers.has(name));
   assert.doesNotMatch(JSON.stringify(node.seen), /secret/);
-  await post(earlier, login, { unstoredHeaders: [] });
-  assert.match(JSON.stringify(earlier.seen), /secret/);
-  assert.ok(!(await post(earlier, login)).headers.has(name));
+  const attributes = { "http-response": "1", status: "200", fields: `${name}: session=secret\n` };
+  const payload = { type: null, body: "", attributes };
+  earlier.answers["/v1/acquire"] = () => respond(200, { ...REPLAY, payload });
+  assert.deepEqual([...(await post(earlier, login)).headers.keys()], ["idempotent-replayed"]);
 });
 
 test("a route's 307, 308 or thrown redirect abandons, and its 303 is stored", async () => {

@@ -53,9 +53,14 @@ type Start = (
   client: Client,
   handler: Handler,
   options?: forExpress.IdempotencyOptions,
+  service?: string,
 ) => Promise<Service>;
 
-const account = (request: IncomingMessage) => request.headers["x-account"]?.toString();
+/** The account for which the principal function returns `ANONYMOUS`. */
+export const NOBODY = "explicitly anonymous";
+
+const principal = (name?: string | null) => (name === NOBODY ? forExpress.ANONYMOUS : name);
+const account = (request: IncomingMessage) => principal(request.headers["x-account"]?.toString());
 
 const isWhole = (body: unknown): body is string | Buffer =>
   typeof body === "string" || body instanceof Buffer;
@@ -88,9 +93,9 @@ async function running(
   return { port: (server.address() as AddressInfo).port, drain, nameOf, close };
 }
 
-const startExpress: Start = async (client, handler, options) => {
+const startExpress: Start = async (client, handler, options, service = "payments") => {
   const sender = (request: Request) => account(request);
-  const layer = forExpress.idempotency(client, "payments", sender, options);
+  const layer = forExpress.idempotency(client, service, sender, options);
   const app = express();
   app.set("etag", false).set("env", "test");
   app.use(layer);
@@ -118,8 +123,8 @@ const startExpress: Start = async (client, handler, options) => {
   return running(createServer(app as never).listen(0, "127.0.0.1"), layer);
 };
 
-const startFastify: Start = async (client, handler, options) => {
-  const layer = forFastify.idempotency(client, "payments", ({ raw }) => account(raw), options);
+const startFastify: Start = async (client, handler, options, service = "payments") => {
+  const layer = forFastify.idempotency(client, service, ({ raw }) => account(raw), options);
   const app = fastify();
   app.removeAllContentTypeParsers();
   app.addContentTypeParser("*", { parseAs: "string" }, (_, body, done) => {
@@ -148,12 +153,12 @@ const startFastify: Start = async (client, handler, options) => {
   return running(app.server, layer);
 };
 
-const startHono: Start = async (client, handler, options) => {
+const startHono: Start = async (client, handler, options, service = "payments") => {
   const app = new Hono();
   const layer = forHono.idempotency(
     client,
-    "payments",
-    (c) => c.req.raw.headers.get("x-account"),
+    service,
+    (c) => principal(c.req.raw.headers.get("x-account")),
     options,
   );
   app.use(layer);

@@ -255,6 +255,23 @@ for (const isInUse of [false, true]) {
   });
 }
 
+test("a slow lookup does not count against the dial timeout of a call", async (context) => {
+  const listener: RequestListener = (request, response) => {
+    response.setHeader("Connection", "close");
+    serving(() => false, [])(request, response);
+  };
+  const options = { dialTimeoutMs: 500, followLeader: false };
+  const client = new Client(`tenure.test:${await behindName(context, listener)}`, options);
+  let lookupMs = 0;
+  context.mock.method(dns, "lookup", (...args: unknown[]) => {
+    const found = [{ address: IPS[0], family: 4 }];
+    setTimeout(args.at(-1) as (...values: unknown[]) => void, lookupMs, null, found);
+  });
+  await client.acquire("s", "k");
+  lookupMs = 1000;
+  await client.acquire("s", "k");
+});
+
 test("behind a load balancer, no resend takes a connection to the frozen leader", async (context) => {
   let [leader, isFrozen] = ["old:1", false];
   const commands: Socket[] = [];

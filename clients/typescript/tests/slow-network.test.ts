@@ -32,20 +32,3 @@ test("a leader change alone closes no connection", async (context) => {
   await client.acquire("s", "third");
   assert.equal(network.used.size, 1);
 });
-
-test("a node that has become slow is used again after a failed request", async (context) => {
-  const network = await Network.start(context);
-  const [endpoint = ""] = network.endpoints;
-  const limits = { dialTimeoutMs: 2000, timeoutMs: 30_000 };
-  const client = new Client(endpoint, { ca: network.ca, followLeader: false, ...limits });
-  await client.acquire("s", "first");
-  // A handshake and a first response now take longer than the dial timeout.
-  network.delayMs = 1200;
-  const aborted = new AbortController();
-  const failed = client.acquire("s", "second", { signal: aborted.signal }).catch(String);
-  await until(() => network.acquired.includes("second"));
-  aborted.abort();
-  await failed;
-  await client.acquire("s", "third");
-  assert.ok(network.acquired.includes("third"));
-});

@@ -17,14 +17,13 @@ import type { Body } from "../value/reading.js";
 import type { Cluster, LaneName, Limits } from "./cluster.js";
 import type { Lane, Send, Sent } from "./lanes.js";
 import { denialIn, denied } from "./outage.js";
+import { encode } from "./request-body.js";
 import type { Turn } from "./rotation.js";
 import type { Address } from "./route.js";
 import { type Answered, type Failed, LATE, OLD_LEADER, SILENT, isGatewayLimit } from "./send.js";
 import { attend, sleep } from "./timers.js";
 import type { Trace } from "./trace.js";
 
-/** Most bytes of a request's body. A node does not read more, and closes the connection. */
-const BODY_BYTES = 8 * 1024 * 1024;
 /** Longest pause between two looks of a call that waits without a connection of its own. */
 const POLL_MAX_MS = 1000;
 /**
@@ -32,8 +31,6 @@ const POLL_MAX_MS = 1000;
  * included. The rest must last for a new connection to a far leader.
  */
 const HOME_PART = 5;
-/** Just under a node's default request timeout. */
-const OWN_TIMEOUT_MS = 2900;
 
 /**
  * Whether a request may be sent again.
@@ -402,9 +399,8 @@ class Delivery implements Send {
    * again.
    */
   #retriesAtHome(address: Address, answered: Answered): boolean {
-    const { body, leader } = answered;
-    const hasLostLeader =
-      leader === undefined ? this.#homeCostMs < OWN_TIMEOUT_MS : leader !== this.#homeLeader;
+    const { body, leader, timedOut } = answered;
+    const hasLostLeader = leader === undefined ? timedOut !== true : leader !== this.#homeLeader;
     if (
       body["code"] !== "outcome_unknown" ||
       !hasLostLeader ||
@@ -572,23 +568,4 @@ function refusal(problem: Body): TenureError {
 
 function textOr(value: unknown, other: string): string {
   return typeof value === "string" && value !== "" ? value : other;
-}
-
-function encode(body: Body): string {
-  const encoded = JSON.stringify(body);
-  // JSON makes null of a number that is not finite, and a node would take its default.
-  if (encoded.includes(":null")) {
-    JSON.stringify(body, (field, value: unknown) => {
-      if (typeof value === "number" && !Number.isFinite(value)) {
-        throw new InvalidArgument("must be a finite number", field);
-      }
-      return value;
-    });
-  }
-  // Most bodies are far below the limit, whatever their characters.
-  const size = encoded.length * 3 <= BODY_BYTES ? 0 : new TextEncoder().encode(encoded).length;
-  if (size > BODY_BYTES) {
-    throw new PayloadTooLarge(BODY_BYTES, size);
-  }
-  return encoded;
 }

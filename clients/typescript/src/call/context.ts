@@ -1,6 +1,6 @@
 /** A value that follows the running code across `await`. */
 
-import { builtin } from "../value/platform.js";
+import { builtin, isNode } from "../value/platform.js";
 
 const hooks = builtin("node:async_hooks");
 
@@ -15,5 +15,13 @@ export class Context<T> {
 
   run<R>(value: T, work: () => R): R {
     return this.#storage === undefined ? work() : this.#storage.run(value, work);
+  }
+
+  /** Ends the slowdown until the next `run`. Code that is still running loses its value. */
+  pause(): void {
+    // Some runtimes throw instead.
+    if (isNode) {
+      this.#storage?.disable();
+    }
   }
 }

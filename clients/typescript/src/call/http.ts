@@ -8,13 +8,13 @@
  */
 
 import { isolatesRequests } from "../value/platform.js";
-import { type Body, asBody } from "../value/reading.js";
 import type { Secrets } from "./credential.js";
 import { explain, isNoHttp, isUnsent } from "./failures.js";
 import { ADVICE, type Handshake, NEEDS_TLS, shakeHands } from "./handshake.js";
 import { Probes } from "./liveness.js";
 import { Monitor, Watch } from "./monitor.js";
 import type { Peer } from "./overdue.js";
+import { parse } from "./response-body.js";
 import type { Address, Route } from "./route.js";
 import { type Answered, type Failed, LATE, SILENT } from "./send.js";
 import { inBackground, within } from "./timers.js";
@@ -45,8 +45,6 @@ export class Http {
   /** The shared request for its cluster that is on its way to each address. */
   readonly #hellos = new Map<Address, Watch>();
   readonly #knownUntil = new Map<Address, number>();
-  /** Whether a request has ever gone to the node of the client's region. */
-  #hasHome = false;
   /** Questions about a node that are on their way. All who have the same one share its answer. */
   readonly #questions = new Map<string, Promise<unknown>>();
 
@@ -61,6 +59,7 @@ export class Http {
     });
     this.#monitor = new Monitor(route, {
       hasRegion: settings.hasRegion ?? false,
+      dialTimeoutMs: settings.dialTimeoutMs,
       ask: this.#ask.bind(this),
       dropIdle: (address, minIdleMs) => settings.transport.dropIdle?.(address, minIdleMs),
     });
@@ -102,14 +101,13 @@ export class Http {
     return this.#shared(`meet ${address}`, () => {
       const watch = new Watch(this.#monitor, address, "probe");
       this.#hellos.set(address, watch);
-      return this.#greet(watch, this.#monitor.rules.dialTimeouts(this.#monitor.now()));
+      return this.#greet(watch);
     });
   }
 
-  async #greet(watch: Watch, timeouts: number, ip = ""): Promise<Answered | Failed | undefined> {
+  async #greet(watch: Watch, ip = ""): Promise<Answered | Failed | undefined> {
     const { address } = watch;
-    const limitMs = timeouts * this.#settings.dialTimeoutMs;
-    const answer = await this.#getOnce(watch, "/v1/cluster", limitMs, ip);
+    const answer = await this.#getOnce(watch, "/v1/cluster", this.#settings.dialTimeoutMs, ip);
     if (answer.kind === "failed") {
       return { ...answer, sent: false };
     }
@@ -128,7 +126,7 @@ export class Http {
       await this.#get(address, "/livez", 2 * this.#settings.dialTimeoutMs, { ip });
       return;
     }
-    const obstacle = await this.#greet(new Watch(this.#monitor, address, "probe"), 1, ip);
+    const obstacle = await this.#greet(new Watch(this.#monitor, address, "probe"), ip);
     if (obstacle?.kind === "failed" && obstacle.isNoHttp && this.#route.mayBeRpc(address)) {
       await this.#introduce(address);
     }
@@ -166,33 +164,10 @@ export class Http {
     const kind = request.isUnrepeatable ? "unrepeatable" : waits ? "waiting" : "repeatable";
     const watch = new Watch(this.#monitor, address, kind);
     watch.isHome = request.isHome === true;
-    this.#hasHome ||= watch.isHome;
     const isLong = waits || budgetMs > (this.#settings.silenceMs ?? SILENCE_MS);
     const flight = this.#exchange(watch, request, isLong);
     this.#monitor.add(watch);
-    if (!watch.isSent) {
-      this.#limitDial(watch, flight);
-    }
     return flight;
-  }
-
-  /**
-   * A client with a region leaves no slow dial, so a leader that is out of reach of its home node and
-   * of itself would cost the whole send timeout. Other dials go on, so that one gets to finish if all
-   * are slow.
-   */
-  #limitDial(watch: Watch, flight: Flight<unknown>): void {
-    const hasAlternative = !watch.isHome && this.#route.endpoints().length > 1;
-    if (this.#hasHome && hasAlternative && this.#monitor.rules.leads(watch)) {
-      const knownUntil = this.#knownUntil.get(watch.address) ?? 0;
-      const timer = inBackground(() => {
-        const hasResponded = (this.#knownUntil.get(watch.address) ?? 0) > knownUntil;
-        if (!watch.isSent && !hasResponded) {
-          flight.cancel(new Error(LATE.why));
-        }
-      }, this.#settings.dialTimeoutMs);
-      void flight.answer.then(timer.cancel.bind(timer));
-    }
   }
 
   #exchange(watch: Watch, request: Request, isLong: boolean): Flight<Answered | Failed> {
@@ -233,8 +208,8 @@ export class Http {
         probing?.cancel();
         this.#end(watch);
         // The failure of one address says nothing about the others of its name.
-        if (!request.ip && !watch.isQuestion && this.#knownUntil.delete(address)) {
-          this.#monitor.rules.failed(this.#monitor.now());
+        if (!request.ip && !watch.isQuestion) {
+          this.#knownUntil.delete(address);
         }
         const speaksNoHttp = cancelled === undefined && isNoHttp(error);
         // The handshake of an RPC port follows, and must go to the same address.
@@ -324,16 +299,9 @@ function answered({ headers, status, text }: Response): Answered {
     status,
     region: headers.get("x-tenure-region") ?? undefined,
     leader: headers.get("x-tenure-leader") || undefined,
+    timedOut: headers.get("x-tenure-timed-out") === "true",
     needsTls: status === 400 && text.startsWith("this port speaks only TLS"),
     retryAfterMs: /^\d{1,9}$/.test(retryAfter) ? Number(retryAfter) * 1000 : 0,
     body: parse(text),
   };
-}
-
-function parse(text: string): Body {
-  try {
-    return asBody(JSON.parse(text));
-  } catch {
-    return {};
-  }
 }

@@ -412,7 +412,7 @@ function handOut(
     const { body, status } = asBody(places[place]);
     const part: Answered | Failed =
       typeof status === "number"
-        ? { kind: "answered", status, leader: event.leader, retryAfterMs: 0, body: asBody(body) }
+        ? { ...event, status, retryAfterMs: 0, body: asBody(body) }
         : { kind: "failed", sent: true, why: "invalid response to a batch" };
     ticket.end().resolve({ event: part, address, sentAt, of: "place" });
   });

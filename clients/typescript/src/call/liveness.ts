@@ -13,7 +13,7 @@ const INTERVAL_MS = 1000;
 /** How long a waiter's next node may take to answer before the others are probed too. */
 const HEAD_START_MS = 250;
 /** Longer than the pause that a node without a leader asks for, so that such a node is preferred. */
-const SILENT_REST_MS = 2000;
+const SILENT_REST_MS = 3000;
 
 /** A node that may get a request next is asked for its cluster, as before a first request. */
 type Path = "/livez" | "/v1/cluster";

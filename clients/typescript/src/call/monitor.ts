@@ -20,6 +20,7 @@ const REASONS = { slow_dial: LATE.why, old_leader: OLD_LEADER, silent: SILENT };
 
 export interface MonitorSettings {
   readonly hasRegion: boolean;
+  readonly dialTimeoutMs: number;
   /** Sends a request that needs no leader, and reports its response to the monitor. */
   ask(peer: Peer): Promise<unknown>;
   dropIdle(address: Address, minIdleMs: number): void;
@@ -31,6 +32,8 @@ export class Watch implements Observer, Progress {
   isSent = true;
   isHome = false;
   since: number;
+  /** When its dial timeout has begun. A lookup may queue in the thread pool, and does not count. */
+  dialledAt: number;
   idleMs = Infinity;
   readonly minDialMs: number;
   /** How long the setup of its connection has taken, if the transport tells. */
@@ -46,7 +49,7 @@ export class Watch implements Observer, Progress {
     readonly address: Address,
     readonly kind: Kind,
   ) {
-    this.since = monitor.now();
+    this.since = this.dialledAt = monitor.now();
     this.minDialMs = monitor.rules.minDialMs();
   }
 
@@ -58,7 +61,12 @@ export class Watch implements Observer, Progress {
       : "send";
   }
 
+  resolving(): void {
+    this.dialledAt = Infinity;
+  }
+
   ordered(ips: readonly string[]): string[] {
+    this.dialledAt = this.monitor.now();
     const ordered = this.monitor.rules.ordered(this.address, ips);
     this.ip = ordered[0] ?? "";
     return ordered;
@@ -150,6 +158,11 @@ export class Monitor {
     const endpoints = route.endpoints().map((endpoint) => route.httpOf(endpoint));
     let nextMs = Infinity;
     for (const watch of [...this.#watches]) {
+      if (!watch.isSent && now - watch.dialledAt >= settings.dialTimeoutMs) {
+        this.remove(watch);
+        watch.cancel?.(new Error(LATE.why));
+        continue;
+      }
       const [verdict, afterMs] = rules.look(watch, now);
       nextMs = Math.min(nextMs, afterMs);
       if (verdict === "inquire") {

@@ -92,7 +92,6 @@ export class Overdue {
   /** When a request last showed that older connections may lead to the replaced leader. */
   #droppedAt = -Infinity;
   #incidentAt = -Infinity;
-  #failedAt = -Infinity;
   #askedAt = -Infinity;
   #turn = 0;
   #minDialMs = OVERDUE_MIN_MS;
@@ -160,20 +159,6 @@ export class Overdue {
   /** Whether a new connection may lead to a frozen node, and so must respond before it gets a command. */
   distrusts(address: Address, now: number): boolean {
     return now - this.#incidentAt < DISTRUST_MS && !this.leads({ address, ip: "" });
-  }
-
-  /** Notes that a node which had responded must show its cluster again, because a request failed. */
-  failed(now: number): void {
-    this.#failedAt = now;
-  }
-
-  /**
-   * How many dial timeouts a node has to show its cluster. After an incident or a failure, a node that
-   * worked may only be slow. A client with a region never leaves a slow dial, so it gives one.
-   */
-  dialTimeouts(now: number): number {
-    const isRecent = now - Math.max(this.#incidentAt, this.#failedAt) < DISTRUST_MS;
-    return isRecent && !this.hasRegion ? 4 : 1;
   }
 
   /** Makes later dials try this address of a name last, until it responds. */
@@ -265,7 +250,7 @@ export class Overdue {
   #lookAtDial(request: Progress, now: number): [Verdict, number] {
     // The home node responds first even if it is cut off, and other nodes are far away.
     if (this.hasRegion) {
-      return ["stay", Infinity];
+      return ["stay", LOOK_MS];
     }
     const ageMs = now - request.since;
     const leftMs = Math.max(request.minDialMs, this.#twoSetupsMs(request)) - ageMs;

@@ -9,6 +9,8 @@ export interface Answered {
   readonly region?: string | undefined;
   /** The leader's address, as the node knows it. */
   readonly leader?: string | undefined;
+  /** Whether the node's own request timeout has caused an unknown outcome. */
+  readonly timedOut?: boolean;
   /** Whether a secured node has refused a request in plain text. */
   readonly needsTls?: boolean;
   readonly retryAfterMs: number;

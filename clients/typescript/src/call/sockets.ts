@@ -53,6 +53,7 @@ export function lookupBy(chooser: Chooser, only = ""): LookupFunction {
       process.nextTick(use, [only]);
       return;
     }
+    chooser.resolving?.();
     builtin("node:dns")?.lookup(host, { ...options, all: true }, (error, found) => {
       if (error === null) {
         use(chooser.ordered(found.map(({ address }) => address)));

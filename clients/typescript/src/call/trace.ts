@@ -2,9 +2,15 @@
 
 import type { Key } from "../value/commands.js";
 
+/** A lock, or a lease. Reading a lease's `tookOver` would change how it ends. */
+export interface Holding {
+  readonly tookOver: unknown;
+  readonly isTakeover?: boolean;
+}
+
 export interface Telemetry {
   /** Watches a `once` or a `lock`. `run` makes the call with the action that it gets. */
-  call<Held extends { readonly tookOver: unknown }, T, R>(
+  call<Held extends Holding, T, R>(
     name: { operation: "once" | "lock"; scope: string; key: Key },
     action: (held: Held) => T | Promise<T>,
     run: (action: (held: Held) => Promise<T>) => Promise<R>,
@@ -21,6 +27,8 @@ export interface Telemetry {
 
 /** One call or keyed request. */
 export interface Watch {
+  /** The request is for the route with this template, if that is known. */
+  route(template: string | undefined): void;
   /** The call begins to acquire its key. */
   wait(key: Key): void;
   /** Runs code in the call's current span. */

@@ -37,6 +37,8 @@ export interface Flight<T> {
 
 /** Chooses among the addresses of a name. */
 export interface Chooser {
+  /** The lookup of the name begins. */
+  resolving?(): void;
   /** Returns the addresses in the order in which to dial them. */
   ordered(ips: readonly string[]): string[];
 }

@@ -36,7 +36,24 @@ import { type Codec, json } from "../value/codec.js";
 import { type Command, type Key, keyText, newAttempt } from "../value/commands.js";
 import { WAIT_MS } from "../value/defaults.js";
 import { AlreadyComplete, type TenureError } from "../value/errors.js";
+import type { JsonForm } from "../value/json-form.js";
+import { refusePlaceholder } from "../value/placeholders.js";
 import { type ClientOptions, openCluster } from "./settings.js";
+
+interface WithoutCodec {
+  readonly codec?: undefined;
+}
+
+type BulkAction<Item, T> = (
+  items: Item[],
+  leases: Lease[],
+  // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- it may return nothing
+) => readonly T[] | void | Promise<readonly T[] | void>;
+
+type TogetherOptions<Item, T> = Omit<
+  ManyOptions<Item, T>,
+  "concurrency" | "independent" | "onError"
+>;
 
 /**
  * A client of one Tenure cluster. Create one and share it across the process.
@@ -73,7 +90,21 @@ export class Client implements AsyncDisposable {
    *
    * `signal` cancels the call only until `fn` starts. It does not stop `fn`, or the storing of its
    * value.
+   *
+   * Without the option `codec`, a replayed value has the type {@link JsonForm}.
    */
+  once<T>(
+    scope: string,
+    key: Key,
+    fn: (lease: Lease) => T | Promise<T>,
+    options?: OnceOptions<T> & WithoutCodec,
+  ): Promise<Outcome<T, JsonForm<T>>>;
+  once<T>(
+    scope: string,
+    key: Key,
+    fn: (lease: Lease) => T | Promise<T>,
+    options: OnceOptions<T>,
+  ): Promise<Outcome<T>>;
   async once<T>(
     scope: string,
     key: Key,
@@ -189,10 +220,24 @@ export class Client implements AsyncDisposable {
    * throws or the process dies, a later call runs that item again, unless the scope's takeover
    * policy is manual. `key` returns the key of an item. A duplicate gets the stored result.
    *
-   * By default `fn` runs for the new items sequentially, in order. An error fails only its own
-   * item. The result has one outcome per item, and the number of leading items that a consumer may
-   * acknowledge.
+   * By default `fn` runs for the new items sequentially, in order, and stops at the first item that
+   * fails or is held by another caller: see the option `independent`. The result has one outcome
+   * per item, and the number of leading items that a consumer may acknowledge.
    */
+  onceMany<Item, T>(
+    scope: string,
+    items: Iterable<Item>,
+    key: (item: Item) => Key,
+    fn: (item: Item, lease: Lease) => T | Promise<T>,
+    options?: ManyOptions<Item, T> & WithoutCodec,
+  ): Promise<ManyOutcome<T, JsonForm<T>>>;
+  onceMany<Item, T>(
+    scope: string,
+    items: Iterable<Item>,
+    key: (item: Item) => Key,
+    fn: (item: Item, lease: Lease) => T | Promise<T>,
+    options: ManyOptions<Item, T>,
+  ): Promise<ManyOutcome<T>>;
   async onceMany<Item, T>(
     scope: string,
     items: Iterable<Item>,
@@ -209,13 +254,26 @@ export class Client implements AsyncDisposable {
    * its leases are abandoned or left to expire, so their next holders see `mayHaveRun`. The error
    * is reported in the items' outcomes, and is not rethrown.
    */
-  async onceTogether<Item, T = undefined>(
+  onceTogether<Item, T = undefined>(
     scope: string,
     items: Iterable<Item>,
     key: (item: Item) => Key,
-    // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- it may return nothing
-    fn: (items: Item[], leases: Lease[]) => readonly T[] | void | Promise<readonly T[] | void>,
-    options: Omit<ManyOptions<Item, T>, "concurrency" | "onError"> = {},
+    fn: BulkAction<Item, T>,
+    options?: TogetherOptions<Item, T> & WithoutCodec,
+  ): Promise<ManyOutcome<T, JsonForm<T>>>;
+  onceTogether<Item, T = undefined>(
+    scope: string,
+    items: Iterable<Item>,
+    key: (item: Item) => Key,
+    fn: BulkAction<Item, T>,
+    options: TogetherOptions<Item, T>,
+  ): Promise<ManyOutcome<T>>;
+  async onceTogether<Item, T>(
+    scope: string,
+    items: Iterable<Item>,
+    key: (item: Item) => Key,
+    fn: BulkAction<Item, T>,
+    options: TogetherOptions<Item, T> = {},
   ): Promise<ManyOutcome<T>> {
     return new Many(this.#cluster, this.#codec, scope, key, options).together([...items], fn);
   }
@@ -246,8 +304,8 @@ export class Client implements AsyncDisposable {
    * Acquires a lease, or throws, as {@link lease} does, and sends heartbeats while `fn` runs. If
    * `fn` returns without calling `lease.complete`, the record is deleted, so the next caller runs
    * again. After `lease.keep()`, a receipt or a lost lease, the record remains and the next holder
-   * sees `mayHaveRun`. If `fn` throws, the lease ends as {@link Lease.end} describes. A lost lease
-   * does not by itself fail the call: for mutual exclusion, use {@link lock}.
+   * sees `mayHaveRun`. If `fn` throws, the lease ends as {@link Lease.end} describes. If `fn` returns
+   * without a stored result after the lease was lost, this throws {@link LeaseLost}.
    */
   async withLease<T>(
     scope: string,
@@ -258,6 +316,9 @@ export class Client implements AsyncDisposable {
     const lease = await this.lease(scope, key, options);
     const value = await perform(lease, fn, options.signal);
     await lease.endAfter("left");
+    if (lease.loss !== undefined && !lease.isRecorded) {
+      throw lease.loss;
+    }
     return value;
   }
 
@@ -307,7 +368,8 @@ export class Client implements AsyncDisposable {
   async acquire(scope: string, key: Key, options: AcquireOptions = {}): Promise<AcquireOutcome> {
     const { attempt = newAttempt(), fingerprint, leaseMs, ttlMs, waitMs = WAIT_MS } = options;
     const { holder } = this.#cluster;
-    const command = { scope, key: keyText(key), leaseMs, ttlMs, fingerprint, attempt, holder };
+    const text = refusePlaceholder(keyText(key));
+    const command = { scope, key: text, leaseMs, ttlMs, fingerprint, attempt, holder };
     const limits = this.#cluster.limits(options, waitMs);
     const refusal = Reachability.refusal(this.#cluster, options);
     if (refusal !== undefined) {

@@ -21,7 +21,7 @@ import { builtin, isNode, processName, variable } from "../value/platform.js";
 import type { ReadBackFailure } from "../value/read-back.js";
 
 /** Longest name of a holder. */
-const HOLDER_CHARACTERS = 128;
+export const HOLDER_CHARACTERS = 128;
 const CLOSE_TIMEOUT_MS = 3000;
 /** With the other connections, this fits a limit of 256 open files. */
 const LOCK_CONNECTIONS = 128;
@@ -41,9 +41,8 @@ export interface ClientOptions {
    */
   readonly sendTimeoutMs?: number;
   /**
-   * The time limit for connecting to a node and checking its cluster ID: 1 s by default. For a
-   * minute after a leader change, a client without a region allows four times as long for that
-   * check.
+   * The time limit for connecting to a node and checking its cluster ID: 1 s by default. A
+   * connection with TLS takes three round trips, so raise it if one takes more than 300 ms.
    */
   readonly dialTimeoutMs?: number;
   /**

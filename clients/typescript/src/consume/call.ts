@@ -340,7 +340,7 @@ class Consumption {
     const until = performance.now() + leaseMs;
     const timeoutMs = Math.min(this.#cluster.limits(this.options).timeoutMs, leaseMs);
     try {
-      await lease.complete(null, { timeoutMs });
+      await lease.complete(null, { timeoutMs, join: false });
     } catch (error) {
       if (error instanceof ReceiptError) {
         throw error;

@@ -1,12 +1,12 @@
-/** The setting `exclude`. */
+/** The settings `exclude` and `receiptExclude`. */
 
 import { InvalidArgument } from "../value/errors.js";
 
 /** Returns the test of whether one of the patterns matches a whole path. */
-export function pathMatcher(patterns: unknown): (path: string) => boolean {
+export function pathMatcher(patterns: unknown, setting: string): (path: string) => boolean {
   const isPattern = (one: unknown): one is string => typeof one === "string" && /^[/*]/.test(one);
   if (!Array.isArray(patterns) || !patterns.every(isPattern)) {
-    throw new InvalidArgument("must be a list of paths that begin with / or *", "exclude");
+    throw new InvalidArgument("must be a list of paths that begin with / or *", setting);
   }
   const split = patterns.map((pattern) => pattern.split("*"));
   return (path) => split.some((parts) => matches(parts, path));

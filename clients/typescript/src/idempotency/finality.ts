@@ -1,6 +1,6 @@
 /** Which responses are final. Any other, if stored, would answer all retries. */
 
-import type { Cause } from "../lease/ending.js";
+import { type Cause, chainOf } from "../lease/ending.js";
 import { fromUtf8 } from "../value/bytes.js";
 import { asBody } from "../value/reading.js";
 import type { Head } from "./stored.js";
@@ -30,6 +30,33 @@ export function retryCause(response: Head & { readonly body?: Uint8Array }): Cau
     status >= 400 &&
     (valueOf(response, "retry-after") !== undefined || isRetryableRefusal(response, body));
   return asksAgain ? "cut_off" : undefined;
+}
+
+/** The errors of this client after which a later try may succeed. A program may have two copies of a class. */
+const RETRYABLE: unknown[] = [
+  "AlreadyInProgress",
+  "LeaseLost",
+  "LockWaitExceeded",
+  "OutcomeUnknown",
+  "RetryLater",
+  "StorageFull",
+  "Unavailable",
+];
+
+/** Whether an error, or one that it wraps, is a retryable error of this client. */
+export function isRetryable(thrown: unknown): boolean {
+  return [...chainOf(thrown)].some(([error, name]) => {
+    const { canCommit, code } = Object(error) as { canCommit?: unknown; code?: unknown };
+    return canCommit !== undefined && (RETRYABLE.includes(name) || code === "quota_exceeded");
+  });
+}
+
+/** The HTTP status that an error carries, as those of Hono, Fastify and `http-errors` do. */
+export function statusOf(thrown: unknown): number | undefined {
+  const { status, statusCode } = Object(thrown) as { status?: unknown; statusCode?: unknown };
+  return [status, statusCode].find(
+    (one): one is number => typeof one === "number" && one >= 100 && one < 600,
+  );
 }
 
 /** The bytes of the body that a head announces. NaN if it does not say. */

@@ -3,6 +3,8 @@
  * which is in double quotes. Most clients send the key alone. Both are the same key.
  */
 
+import { PLACEHOLDER_KEYS, PLACEHOLDER_RULE } from "../value/placeholders.js";
+
 /** Longest key of a record. */
 const KEY_CHARACTERS = 255;
 
@@ -46,6 +48,9 @@ export function readKey(fields: readonly string[], isStrict: boolean): ReadKey |
   }
   if (key === "" || key.length > KEY_CHARACTERS) {
     return { malformed: `it must have 1 to ${String(KEY_CHARACTERS)} characters` };
+  }
+  if (PLACEHOLDER_KEYS.includes(key)) {
+    return { malformed: `it ${PLACEHOLDER_RULE}` };
   }
   return key.trim() === "" ? { malformed: "it must not be blank" } : { key };
 }

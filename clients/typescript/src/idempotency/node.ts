@@ -2,19 +2,29 @@
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 
-import type { RequestGuard } from "./request-guard.js";
+import type { RequestGuard, RequestHead, Template } from "./request-guard.js";
 import type { Running } from "./running.js";
 import { onDisconnect } from "./socket.js";
 import type { Field, Reply } from "./stored.js";
 
 type Body = Uint8Array | "too large" | "broken";
 
-/** Admits a request. `request` is the framework's form of `raw`. */
+export function headOf(raw: IncomingMessage & { originalUrl?: string }): RequestHead {
+  return {
+    method: raw.method ?? "",
+    // Express removes the path of a router from `url`.
+    target: raw.originalUrl ?? raw.url ?? "",
+    field: (name) => raw.headers[name]?.toString(),
+  };
+}
+
+/** Admits a covered request. `request` is the framework's form of `raw`. */
 export async function admit<R>(
   guard: RequestGuard<R>,
   request: R,
   raw: IncomingMessage,
   response: ServerResponse,
+  template: Template,
 ): Promise<"pass" | Reply | Running> {
   const gone = new AbortController();
   const leave = () => {
@@ -25,14 +35,11 @@ export async function admit<R>(
   }
   response.once("close", leave);
   const unwatch = onDisconnect(raw.socket, leave);
-  const { originalUrl, url = "" } = raw as IncomingMessage & { originalUrl?: string };
   try {
     return await guard.admit({
+      ...headOf(raw),
       request,
-      method: raw.method ?? "",
-      // Express removes the path of a router from `url`.
-      target: originalUrl ?? url,
-      field: (name) => raw.headers[name]?.toString(),
+      template,
       read: (limit) => readBody(raw, limit),
       gone: gone.signal,
     });

@@ -4,15 +4,17 @@ import type { Log } from "../call/log.js";
 import type { Ending } from "../lease/ending.js";
 import type { Isolation } from "../receipts/adapter.js";
 import type { Db } from "../receipts/database.js";
+import type { ANONYMOUS } from "./principal.js";
 import type { Problem } from "./problem.js";
 
 type MaybePromise<T> = T | Promise<T>;
 
 /**
  * The ID of a request's authenticated user or tenant. An integer is converted to its decimal
- * string. An empty string, null and undefined mean that the request is anonymous.
+ * string. An empty string, null and undefined mean that no user was found, and `ANONYMOUS` that the
+ * request has none. A placeholder such as `"undefined"` or 0 gets 403.
  */
-export type MaybePrincipal = string | number | bigint | null | undefined;
+export type MaybePrincipal = string | number | bigint | typeof ANONYMOUS | null | undefined;
 
 /** A handler's response, without the header fields that outer middleware has set. */
 export interface HandlerResponse {
@@ -57,10 +59,17 @@ export interface IdempotencyOptions<R = unknown> {
   readonly optional?: boolean;
   /**
    * Lets a request without a principal (an authenticated user) go to the handler without
-   * deduplication. The first such request that has a key is logged. By default a request without a
-   * principal gets 403, or 400 if it has no key.
+   * deduplication. If the request has a key, and its principal is not `ANONYMOUS`, it gets 401 if it
+   * has an `Authorization` header, and otherwise the first such request is logged. By default a
+   * request without a principal gets 403, or 400 if it has no key.
    */
   readonly allowAnonymous?: boolean;
+  /**
+   * Replays a response under any host name. Set this if one site has several names, or a gateway
+   * sets `Host` per instance. By default a retry whose first `X-Forwarded-Host`, or else `Host`, has
+   * another name than the first request's gets 422.
+   */
+  readonly anyHost?: boolean;
   /**
    * The paths that are never deduplicated, such as `/login` or `/auth/*`. They go to the handler
    * before the principal or the body is read. A pattern matches the whole undecoded path, without
@@ -79,6 +88,9 @@ export interface IdempotencyOptions<R = unknown> {
    * 5xx, a 4xx with `Retry-After`, and Tenure's own retryable errors. A response that is not stored
    * is sent unchanged, and a retry can run the handler again. With `receipt`, declining a success
    * rolls its writes back and responds with 500.
+   *
+   * A 2xx that an error handler has rendered from the handler's error is never stored, and neither
+   * is its response to a retryable error of this client, such as `AlreadyInProgress`.
    *
    * Store every status that can follow a side effect that must not be repeated.
    */
@@ -113,6 +125,12 @@ export interface IdempotencyOptions<R = unknown> {
    * a 307 or 308 after a write is replaced with 500.
    */
   readonly receipt?: Db;
+  /**
+   * The paths, as in `exclude`, that are deduplicated without a whole-request receipt. Their
+   * handlers run in no transaction of the middleware, and never on `fallback`. Use this for a route
+   * that calls a slow service, and protect its writes with the lease's `transaction`.
+   */
+  readonly receiptExclude?: readonly string[];
   /**
    * With `receipt`: logs a warning, once per route, if a handler succeeds without using the
    * request's transaction. The default is true.
@@ -166,9 +184,8 @@ export interface IdempotencyOptions<R = unknown> {
   readonly waitMs?: number;
   /**
    * How the lease ends after an exception, a 429, or a 5xx other than 504, as for `once`. By default
-   * the record is deleted, unless an earlier attempt may have run or the scope is manual. Set
-   * "abandon" if a handler checks `mayHaveRun` before it repeats a side effect. "release" lets a
-   * retry repeat a side effect even in a manual scope.
+   * the record is deleted, unless the handler has read `mayHaveRun`, an earlier attempt may have run,
+   * or the scope is manual. "release" lets a retry repeat a side effect even in a manual scope.
    */
   readonly onError?: Ending;
   /**
@@ -193,9 +210,8 @@ export interface IdempotencyOptions<R = unknown> {
    */
   readonly responseLimit?: number;
   /**
-   * The response headers that are not stored or replayed, in addition to hop-by-hop and per-message
-   * headers. The default is `Set-Cookie`, because a replay could restore a session that has ended.
-   * Your list replaces that default.
+   * The response headers that are not stored or replayed, in addition to `Set-Cookie`, hop-by-hop
+   * and per-message headers.
    */
   readonly unstoredHeaders?: readonly string[];
   /**

@@ -35,6 +35,12 @@ const PROBLEMS = {
     retryable: true,
     outcome: "refused",
   },
+  unauthenticated: {
+    status: 401,
+    title: "The request's credentials name no principal",
+    detail: "the request was not processed: authenticate again, and retry with the same key",
+    outcome: "refused",
+  },
   no_principal: {
     status: 403,
     title: "The request has no principal",
@@ -71,6 +77,12 @@ const PROBLEMS = {
     title: "Idempotency-Key is already used",
     detail:
       "the key was used with a different method, path, query or body: use a new key for a new request",
+    outcome: "refused",
+  },
+  ran_elsewhere: {
+    status: 422,
+    title: "The request already ran under another host name or path",
+    detail: "the request is not run again: retry where it was first sent to get its response",
     outcome: "refused",
   },
   record_unreadable: {
@@ -128,6 +140,8 @@ export interface More {
   readonly header?: string;
   readonly detail?: string;
   readonly retryAfterS?: number;
+  /** The value of `WWW-Authenticate`. */
+  readonly challenge?: string;
   readonly responseStatus?: number;
   readonly expired?: true;
 }
@@ -183,6 +197,7 @@ export function problem(
     fields: [
       ["content-type", type],
       ...(retryAfterS === undefined ? [] : [["retry-after", String(retryAfterS)] as const]),
+      ...(more.challenge === undefined ? [] : [["www-authenticate", more.challenge] as const]),
     ],
     body: bytes,
   };

@@ -24,17 +24,21 @@ import {
   OutcomeUnknown,
   ReceiptError,
 } from "../value/errors.js";
+import { PLACEHOLDER_PRINCIPALS } from "../value/placeholders.js";
 import { acquireAs } from "./acquire.js";
 import { recode } from "./coding.js";
 import { pathMatcher } from "./exclude.js";
 import { Fallback } from "./fallback.js";
+import { holderOf } from "./holder.js";
+import { hostOf } from "./host.js";
 import { type Identity, identify } from "./identity.js";
 import { readKey } from "./key.js";
 import type { IdempotencyOptions, MaybePrincipal, Settings } from "./options.js";
+import { ANONYMOUS, TOKEN, challengeFor, principalText } from "./principal.js";
 import { type Code, KEY_HEADER, type More, problem } from "./problem.js";
 import { register } from "./requests.js";
 import { Running } from "./running.js";
-import { BODY_BYTES, type Reply, cookieCopies, read, whyNotKept } from "./stored.js";
+import { BODY_BYTES, HOST_FIELD, type Reply, UNREPLAYED, read, whyNotKept } from "./stored.js";
 import { RouteWarnings } from "./warnings.js";
 import { RequestReceipt } from "./whole-request.js";
 
@@ -54,23 +58,39 @@ const OF_RECEIPTS = [
   "rollbackOnError",
   "fallback",
 ] as const;
-const ANONYMOUS =
+const UNPROTECTED =
   "has a key but no principal, and runs unprotected under allowAnonymous. If the route has a user, " +
   "authenticate before the middleware. This is logged once";
 const EXPIRED =
   "the request may have run, and is not run again until an operator of the service resolves it";
 
-/** A request, as the middleware of a framework sees it. `R` is the framework's own form of it. */
-export interface Incoming<R> {
-  readonly request: R;
+export interface RequestHead {
   readonly method: string;
   /** The path with its query, as received. */
   readonly target: string;
   /** The value of a header field. Several fields are joined with commas. */
   readonly field: (name: string) => string | undefined;
+}
+
+const pathOf = (target: string) => target.split("?", 1)[0] ?? "";
+
+/** A request, as the middleware of a framework sees it. `R` is the framework's own form of it. */
+export interface Incoming<R> extends RequestHead {
+  readonly request: R;
+  /** Gives the template of its route, if the framework knows that before the handler runs. */
+  readonly template?: Template | undefined;
   readonly read: (limit: number) => Promise<Uint8Array | "too large" | "broken">;
   /** Is aborted when the client has disconnected. */
   readonly gone: AbortSignal;
+}
+
+export type Template = () => string | undefined | Promise<string | undefined>;
+
+/** A request's record, and the name under which the request holds it. */
+interface Claim {
+  readonly scope: string;
+  readonly key: string;
+  readonly holder: string;
 }
 
 /** Gives the sender of a request. */
@@ -86,6 +106,7 @@ export class RequestGuard<R> {
   readonly #fallback: Fallback | undefined;
   readonly #idle = new Set<() => void>();
   readonly #excludes: (path: string) => boolean;
+  readonly #excludesReceipt: (path: string) => boolean;
   readonly #warnings: RouteWarnings;
   #hasWarnedOfAnonymous = false;
   #running = 0;
@@ -111,6 +132,7 @@ export class RequestGuard<R> {
       optional: false,
       allowAnonymous: false,
       exclude: [],
+      receiptExclude: [],
       warnUnusedReceipt: true,
       strict: false,
       header: KEY_HEADER,
@@ -119,7 +141,8 @@ export class RequestGuard<R> {
       retryAfterMs: RETRY_AFTER_MS,
       requestLimit: BODY_BYTES,
       responseLimit: BODY_BYTES,
-      unstoredHeaders: ["set-cookie"],
+      unstoredHeaders: [],
+      anyHost: false,
       hideDisconnectMs: HIDE_DISCONNECT_MS,
       runningLimit: RUNNING,
       queueTimeoutMs: QUEUE_TIMEOUT_MS,
@@ -127,13 +150,16 @@ export class RequestGuard<R> {
       log: harmless(options.log ?? { warn }),
     };
     const { header, leaseMs, responseLimit, runningLimit, waitMs } = this.#settings;
-    if (typeof header !== "string" || !/^[\w!#$%&'*+.^`|~-]+$/.test(header)) {
+    if (typeof header !== "string" || !TOKEN.test(header)) {
       throw new InvalidArgument("must be a valid HTTP header name", "header");
     }
-    if (typeof this.#settings.allowAnonymous !== "boolean") {
-      throw new InvalidArgument("must be a boolean", "allowAnonymous");
+    for (const name of ["allowAnonymous", "anyHost"] as const) {
+      if (typeof this.#settings[name] !== "boolean") {
+        throw new InvalidArgument("must be a boolean", name);
+      }
     }
-    this.#excludes = pathMatcher(this.#settings.exclude);
+    this.#excludes = pathMatcher(this.#settings.exclude, "exclude");
+    this.#excludesReceipt = pathMatcher(this.#settings.receiptExclude, "receiptExclude");
     this.#warnings = new RouteWarnings(this.#settings.log);
     duration(leaseMs, "leaseMs");
     duration(waitMs, "waitMs");
@@ -195,9 +221,19 @@ export class RequestGuard<R> {
     await this.#client.cluster.pending.all();
   }
 
+  /** Whether a request needs {@link admit}. The others go straight to their handler. */
+  covers({ field, method, target }: RequestHead): boolean {
+    const { header, methods, optional } = this.#settings;
+    return (
+      methods.some((one) => one.toUpperCase() === method) &&
+      !(optional && field(header.toLowerCase()) === undefined) &&
+      !this.#excludes(pathOf(target))
+    );
+  }
+
   /**
-   * Admits a request. No handler has run when this resolves. "pass" means that the request is not
-   * covered. What a hook throws, this throws, and nothing is held then.
+   * Admits a covered request. No handler has run when this resolves. "pass" is for an anonymous
+   * request. What a hook throws, this throws, and nothing is held then.
    */
   admit(incoming: Incoming<R>): Promise<"pass" | Reply | Running> {
     const { telemetry } = this.#client.cluster;
@@ -207,28 +243,17 @@ export class RequestGuard<R> {
   }
 
   async #admit(incoming: Incoming<R>, watch?: Watch): Promise<"pass" | Reply | Running> {
-    const { allowAnonymous, fingerprint, header, log, methods, optional, requestLimit, strict } =
-      this.#settings;
-    const [path = ""] = incoming.target.split("?", 1);
-    if (
-      !methods.some((method) => method.toUpperCase() === incoming.method) ||
-      this.#excludes(path)
-    ) {
-      return "pass";
-    }
+    const { allowAnonymous, fingerprint, header, log, requestLimit, strict } = this.#settings;
+    const path = pathOf(incoming.target);
     const found = readKey([incoming.field(header.toLowerCase()) ?? []].flat(), strict);
-    if (found === undefined && optional) {
-      return "pass";
-    }
     const needsPrincipal = allowAnonymous || (found !== undefined && !("malformed" in found));
     const given: unknown = needsPrincipal ? await this.#principal(incoming.request) : undefined;
-    const isAnonymous = given === undefined || given === null || given === "";
+    const isAnonymous =
+      given === undefined || given === null || given === "" || given === ANONYMOUS;
     if (isAnonymous && allowAnonymous) {
-      if (found !== undefined && !this.#hasWarnedOfAnonymous) {
-        this.#hasWarnedOfAnonymous = true;
-        log.warn(`${incoming.method} ${JSON.stringify(path)} ${ANONYMOUS}`);
-      }
-      return "pass";
+      return found === undefined || given === ANONYMOUS
+        ? "pass"
+        : this.#withoutUser(incoming, path);
     }
     if (found === undefined) {
       return this.#refuse("key_missing");
@@ -243,6 +268,9 @@ export class RequestGuard<R> {
     if (principal === undefined) {
       log.warn(`the principal must be valid text or an integer, and this ${typeof given} is not`);
       return this.#refuse("internal");
+    }
+    if (PLACEHOLDER_PRINCIPALS.includes(principal)) {
+      return this.#refuse("no_principal");
     }
     const body = await incoming.read(requestLimit);
     if (body === "too large") {
@@ -260,6 +288,13 @@ export class RequestGuard<R> {
       own,
     );
     const name = await this.nameOf(principal, found.key);
+    const template = await incoming.template?.();
+    const holder = holderOf(this.#client.cluster.holder, method, template, incoming.field);
+    const claim = { ...name, holder };
+    const [database, fallback] = this.#excludesReceipt(path)
+      ? []
+      : [this.#database, this.#fallback];
+    watch?.route(template);
     if (this.#isClosed || this.#running >= this.#settings.runningLimit) {
       const retryAfterS = this.#retryAfterS();
       return this.#refuse(this.#isClosed ? "shutting_down" : "too_many_running", { retryAfterS });
@@ -267,10 +302,10 @@ export class RequestGuard<R> {
     this.#running += 1;
     watch?.wait(name.key);
     const [{ gone }, { waitMs }] = [incoming, this.#settings];
-    const acquiring = this.#fallback
-      ? this.#acquireOrFallBack(this.#fallback, name, identity, incoming)
+    const acquiring = fallback
+      ? this.#acquireOrFallBack(fallback, claim, identity, incoming)
       : // Without a wait the answer is near, and `drain` covers the end of its lease.
-        this.#acquire(name, identity, waitMs, { signal: waitMs > 0 ? gone : undefined });
+        this.#acquire(claim, identity, waitMs, { signal: waitMs > 0 ? gone : undefined });
     let lease: Lease | Reply | undefined;
     try {
       lease = await acquiring.catch((error: unknown) => this.#answer(error, identity, incoming));
@@ -283,17 +318,17 @@ export class RequestGuard<R> {
       return lease;
     }
     const running = new Running(lease, this.#settings, {
-      receipt:
-        this.#database && new RequestReceipt(this.#database, lease, this.#settings, identity),
-      fallback: this.#fallback,
+      receipt: database && new RequestReceipt(database, lease, this.#settings, identity),
+      fallback,
       method,
       path,
+      host: hostOf(incoming.field),
       warnings: this.#warnings,
       leave: () => {
         this.#leave();
       },
       refuse: (code, more) => this.#refuse(code, more),
-      replay: (payload) => this.#replay(payload, incoming.field("accept-encoding")),
+      replay: (payload) => this.#replay(payload, incoming),
       retryAfterS: this.#retryAfterS(),
     });
     try {
@@ -303,22 +338,40 @@ export class RequestGuard<R> {
     }
   }
 
+  /** For a request with a key whose principal function has found nobody. Its client expects protection. */
+  #withoutUser({ field, method }: Incoming<R>, path: string): "pass" | Reply {
+    const credentials = field("authorization")?.trim() ?? "";
+    if (credentials !== "") {
+      return this.#refuse("unauthenticated", { challenge: challengeFor(credentials) });
+    }
+    if (!this.#hasWarnedOfAnonymous) {
+      this.#hasWarnedOfAnonymous = true;
+      this.#settings.log.warn(`${method} ${JSON.stringify(path)} ${UNPROTECTED}`);
+    }
+    return "pass";
+  }
+
   /** The first acquire does not wait for another holder, so that it notices an outage in time. */
   async #acquireOrFallBack(
     fallback: Fallback,
-    name: { scope: string; key: string },
+    claim: Claim,
     identity: Identity,
     incoming: Incoming<R>,
     waitMs = 0,
   ): Promise<Lease | Reply> {
     const { fingerprint } = identity;
+    const name = { scope: claim.scope, key: claim.key };
     const mayWait = this.#settings.waitMs > 0;
     const request = { ...name, fingerprint, codec: this.#client.codec, waitMs, mayWait };
     let refusal: unknown;
     try {
       const lease = await fallback.acquire(request, (limits) => {
         const { dispose, signal } = anyOf(limits.signal, waitMs > 0 ? incoming.gone : undefined);
-        return this.#acquire(name, identity, waitMs, { ...limits, signal }).finally(dispose);
+        return this.#acquire(claim, identity, waitMs, {
+          ...limits,
+          signal,
+          hidesLoss: true,
+        }).finally(dispose);
       });
       return lease ?? this.#refuse("too_many_running", { retryAfterS: this.#retryAfterS() });
     } catch (error) {
@@ -328,23 +381,23 @@ export class RequestGuard<R> {
     const row = isConflict(refusal) ? await fallback.read(name) : undefined;
     if (row !== undefined) {
       return row.fingerprint === null || (await identity.accepts(row.fingerprint))
-        ? this.#replay(payloadIn(row), incoming.field("accept-encoding"))
+        ? this.#replay(payloadIn(row), incoming)
         : this.#refuse("key_reused");
     }
     if (refusal instanceof AlreadyInProgress && waitMs < this.#settings.waitMs) {
-      return this.#acquireOrFallBack(fallback, name, identity, incoming, this.#settings.waitMs);
+      return this.#acquireOrFallBack(fallback, claim, identity, incoming, this.#settings.waitMs);
     }
     throw refusal;
   }
 
   #acquire(
-    { key, scope }: { scope: string; key: string },
+    { holder, key, scope }: Claim,
     identity: Identity,
     longestWaitMs: number,
-    { onRetry, signal, timeoutMs }: Partial<Limits>,
+    { hidesLoss = false, onRetry, signal, timeoutMs }: Partial<Limits> & { hidesLoss?: boolean },
   ): Promise<Lease> {
     const { leaseMs, onError, ttlMs } = this.#settings;
-    const role = { hidesAttempt: true, hidesLoss: this.#fallback !== undefined, onRetry };
+    const role = { hidesAttempt: true, hidesLoss, holder, onRetry };
     return acquireAs(identity, longestWaitMs, (fingerprint, waitMs) =>
       this.#client.leaseAs(role, scope, key, {
         leaseMs,
@@ -361,7 +414,7 @@ export class RequestGuard<R> {
   /** The answer for a request that has got no lease. */
   async #answer(error: unknown, identity: Identity, incoming: Incoming<R>): Promise<Reply> {
     if (error instanceof AlreadyComplete) {
-      return this.#replay(error.replay.payload, incoming.field("accept-encoding"));
+      return this.#replay(error.replay.payload, incoming);
     }
     const isBusy = error instanceof AlreadyInProgress;
     // The holder of a multipart request may have hashed its bytes, with another boundary.
@@ -391,7 +444,7 @@ export class RequestGuard<R> {
       : this.#refuse("store_unreachable", { retryAfterS });
   }
 
-  async #replay(payload: Payload | null, accepted: string | undefined): Promise<Reply> {
+  async #replay(payload: Payload | null, { field }: Incoming<R>): Promise<Reply> {
     if (payload === null || isEmpty(payload) || isMark(payload)) {
       return this.#refuse("response_not_kept");
     }
@@ -404,14 +457,17 @@ export class RequestGuard<R> {
       const detail = `the request got status ${status} and is not run again: look up its result in another way`;
       return this.#refuse("response_not_kept", { detail, responseStatus: stored.notKept });
     }
-    const reply = await recode(stored, accepted);
+    const [, first] = stored.fields.find(([name]) => name === HOST_FIELD) ?? [];
+    if (!this.#settings.anyHost && first !== undefined && first !== (hostOf(field) ?? first)) {
+      return this.#refuse("ran_elsewhere");
+    }
+    const reply = await recode(stored, field("accept-encoding"));
     if (typeof reply === "string") {
       const detail = `the request is not run again: retry with Accept-Encoding: ${reply}`;
       return this.#refuse("coding_not_accepted", { detail });
     }
     // Records that an older client has stored can contain session cookies.
-    const cookies = cookieCopies(this.#settings.unstoredHeaders);
-    const fields = reply.fields.filter(([name]) => !cookies.includes(name));
+    const fields = reply.fields.filter(([name]) => !UNREPLAYED.includes(name));
     return { ...reply, fields: [...fields, ["idempotent-replayed", "true"]] };
   }
 
@@ -445,15 +501,6 @@ export class RequestGuard<R> {
   #retryAfterS(leftMs = Infinity): number {
     return Math.max(1, Math.ceil(Math.min(leftMs, this.#settings.retryAfterMs) / 1000));
   }
-}
-
-/** Undefined for a value whose text may be that of another principal, too. */
-function principalText(principal: unknown): string | undefined {
-  if (typeof principal === "string") {
-    return principal.isWellFormed() ? principal : undefined;
-  }
-  const isInteger = typeof principal === "bigint" || Number.isSafeInteger(principal);
-  return isInteger ? String(principal) : undefined;
 }
 
 /** Whether the cluster's response leads to a 409 or 422 of the middleware. */

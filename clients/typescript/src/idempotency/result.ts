@@ -12,6 +12,7 @@ export type Result = Reply | (Head & { readonly notKept: NotKept });
 export async function payloadOf(
   result: Result,
   settings: Settings<never>,
+  host: string | undefined,
 ): Promise<Payload | undefined> {
   const { log, store, strip, unstoredHeaders } = settings;
   const { stores = () => retryCause(result) === undefined } = settings;
@@ -25,7 +26,7 @@ export async function payloadOf(
       return undefined;
     }
     if (strip === undefined) {
-      return write(result, unstoredHeaders);
+      return write(result, unstoredHeaders, host);
     }
     const copy = copyOf(result);
     // It would be stored unstripped if the hook has made another one in place of changing this.
@@ -34,7 +35,7 @@ export async function payloadOf(
     if (!((body as unknown) instanceof Uint8Array)) {
       throw new TypeError("the body must be bytes");
     }
-    return write({ status, fields: [...headers], body }, unstoredHeaders);
+    return write({ status, fields: [...headers], body }, unstoredHeaders, host);
   } catch (error) {
     log.warn(`a hook has failed, and the response is not kept: ${String(error)}`);
     return mark(status, "hook-failed");

@@ -1,5 +1,6 @@
 /** A request that holds its record: what becomes of the record after the handler. */
 
+import { stopWatching, watchForBusy } from "../call/busy.js";
 import type { Watch } from "../call/trace.js";
 import { type Cause, causeOf } from "../lease/ending.js";
 import type { Lease } from "../lease/hold.js";
@@ -11,7 +12,7 @@ import {
   PayloadTooLarge,
 } from "../value/errors.js";
 import { type Fallback, FallbackLease } from "./fallback.js";
-import { retryCause } from "./finality.js";
+import { isRetryable, retryCause, statusOf } from "./finality.js";
 import type { Settings } from "./options.js";
 import type { Code, More } from "./problem.js";
 import { type Result, payloadOf } from "./result.js";
@@ -41,6 +42,7 @@ const UNSTORABLE = {
 interface Admission {
   readonly method: string;
   readonly path: string;
+  readonly host: string | undefined;
   readonly warnings: RouteWarnings;
   readonly receipt: RequestReceipt | undefined;
   readonly fallback: Fallback | undefined;
@@ -67,12 +69,18 @@ export class Running {
   #failure: { readonly error: unknown } | undefined;
   /** Whether the handler could see a disconnect. That may be the cause of its error. */
   sawDisconnect = false;
+  /** Whether a call in the handler has failed with `AlreadyInProgress`. */
+  hasMetBusy = false;
   /** Whether the handler itself has redirected, which it usually does after its effect. */
   hasRedirected = false;
   /** Whether the handler has thrown what its framework renders as a final 4xx or a 401. */
   hasRejected = false;
   /** What the handler has thrown, if the framework or an error middleware has reported it. */
   thrown: unknown;
+  /** Whether {@link thrown} came after a write in the request's transaction. */
+  #threwAfterWrite = false;
+  /** Whether the response is that of a timeout, and the handler still runs. */
+  #hasTimedOut = false;
   /** The request's route, once the framework has found it. */
   route: () => RouteName | undefined = () => undefined;
   /** Set if the client is instrumented. */
@@ -107,7 +115,8 @@ export class Running {
   /** Calls the handler, so that a `once` in it finds the request's transaction. */
   enter<T>(handler: () => T): T {
     const transaction = this.#admission.receipt?.transaction;
-    const run = () => (transaction ? transaction.enter(handler) : handler());
+    const run = () =>
+      watchForBusy(this, () => (transaction ? transaction.enter(handler) : handler()));
     const { watch } = this;
     return this.lease.enter(watch === undefined ? run : () => watch.enter(run));
   }
@@ -142,6 +151,36 @@ export class Running {
   /** Whether no response of the handler may be stored, or report success. */
   get hasFailed(): boolean {
     return (this.#failure ?? this.lease.receiptError ?? this.#strayWrite) !== undefined;
+  }
+
+  /** The framework is about to render this error. */
+  noteError(error: unknown): void {
+    this.thrown = error;
+    this.#threwAfterWrite ||= this.hasWrites;
+  }
+
+  /** An error handler has passed the request on, as after an optional login that has failed. */
+  noteRecovery(): void {
+    if (!this.#threwAfterWrite) {
+      this.thrown = undefined;
+    }
+  }
+
+  /** A timeout responds in the place of a handler that nothing stops. */
+  noteTimeout(): void {
+    this.#hasTimedOut = true;
+    this.lease.keep();
+  }
+
+  /** Whether a response was rendered from an error that a retry need not meet. */
+  #hidesError(status: number, error: unknown): boolean {
+    // The handler, or a filter that hides errors from the middleware, may have rendered that failure.
+    const isBusy = this.hasMetBusy && [409, 423].includes(status);
+    if (this.#hasTimedOut || isBusy || isRetryable(error)) {
+      return true;
+    }
+    const isAccepted = this.#admission.receipt && this.#settings.rollbackOnError === false;
+    return error !== undefined && status < 300 && !isAccepted && (statusOf(error) ?? 500) >= 400;
   }
 
   /** The handler says that its response is no result, whatever it looks like. */
@@ -284,9 +323,20 @@ export class Running {
   async #conclude(result: Result, error: unknown): Promise<readonly Field[] | Reply> {
     const { receipt } = this.#admission;
     this.lease.seal();
-    const payload = this.hasFailed ? undefined : await payloadOf(result, this.#settings);
+    const payload = this.hasFailed
+      ? undefined
+      : await payloadOf(result, this.#settings, this.#admission.host);
     const isSuccess = result.status < 400;
     const why = payload === undefined ? "declined" : whyNotKept(payload);
+    const { rollbackOnError = this.hasWrites } = this.#settings;
+    if (payload && receipt && isSuccess && error !== undefined && rollbackOnError) {
+      await this.#end(causeOf(error));
+      return this.#rolledBack("threw");
+    }
+    if (payload && this.#hidesError(result.status, error)) {
+      await this.breakOff(error);
+      return isSuccess && this.hasWrites ? this.#rolledBack("threw") : [];
+    }
     if (receipt && isSuccess && why !== undefined && (payload || !retryCause(result))) {
       await this.#end("failed");
       return this.#rolledBack(why);
@@ -300,11 +350,6 @@ export class Running {
       const cause = causeOf(error);
       await this.#end(cause === "failed" ? (retryCause(result) ?? cause) : cause);
       return failure ?? [];
-    }
-    const { rollbackOnError = this.hasWrites } = this.#settings;
-    if (receipt && isSuccess && error !== undefined && rollbackOnError) {
-      await this.#end(causeOf(error));
-      return this.#rolledBack("threw");
     }
     let outcome;
     try {
@@ -352,12 +397,13 @@ export class Running {
 
   #record(payload: Payload | null): Promise<unknown> {
     const { lease } = this;
-    return lease.complete(payload).catch((refusal: unknown) => {
+    return lease.complete(payload, { join: false }).catch((refusal: unknown) => {
       if (!(refusal instanceof PayloadTooLarge)) {
         throw refusal;
       }
       this.#settings.log.warn(`${lease.scope}: a response is not kept: ${refusal.message}`);
-      return lease.complete(mark(Number(payload?.attributes["status"]), "body-too-large"));
+      const status = Number(payload?.attributes["status"]);
+      return lease.complete(mark(status, "body-too-large"), { join: false });
     });
   }
 
@@ -381,6 +427,7 @@ export class Running {
       return;
     }
     this.#hasEnded = true;
+    stopWatching(this);
     this.watch?.acted("failed");
     if (!this.#awaitsReply) {
       this.watch?.end();

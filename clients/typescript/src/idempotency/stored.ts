@@ -56,15 +56,21 @@ const OF_ONE_MESSAGE = [
   "date",
 ];
 
-/** Next.js repeats a response's cookies in a header of its own, which is treated as Set-Cookie is. */
-export function cookieCopies(leftOut: readonly string[]): string[] {
-  return leftOut.some((name) => name.toLowerCase() === "set-cookie")
-    ? ["x-middleware-set-cookie"]
-    : [];
-}
+/** The field with the host name of the first request. */
+export const HOST_FIELD = "tenure-host";
+
+/**
+ * The fields that no handler can store, and no replay has. A cookie could restore a session that has
+ * ended, and Next.js repeats cookies in a header of its own. Only the proxy stores a path.
+ */
+export const UNREPLAYED = ["set-cookie", "x-middleware-set-cookie", HOST_FIELD, "tenure-path"];
 
 /** The payload for a response, without the fields named in `leftOut`. */
-export function write({ body, fields, status }: Reply, leftOut: readonly string[]): Payload {
+export function write(
+  { body, fields, status }: Reply,
+  leftOut: readonly string[],
+  host?: string,
+): Payload {
   if (body.length > BODY_BYTES) {
     return mark(status, "body-too-large");
   }
@@ -80,16 +86,17 @@ export function write({ body, fields, status }: Reply, leftOut: readonly string[
     ...OF_ONE_MESSAGE,
     ...named,
     ...leftOut.map((name) => name.toLowerCase()),
-    ...cookieCopies(leftOut),
+    ...UNREPLAYED,
   ]);
   if (hasType) {
     dropped.add("content-type");
   }
   const kept = fields.filter(([name]) => !dropped.has(name));
   const lines = kept.map(([name, value]) => `${name}: ${value}\n`).join("");
+  const all = host === undefined ? lines : `${lines}${HOST_FIELD}: ${host}\n`;
   return new TextEncoder().encode(lines).length > FIELDS_BYTES
     ? mark(status, "fields-too-large")
-    : { body, type: hasType ? type : null, attributes: { ...form(status), fields: lines } };
+    : { body, type: hasType ? type : null, attributes: { ...form(status), fields: all } };
 }
 
 /** The payload for a response that is not stored. */

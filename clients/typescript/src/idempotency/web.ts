@@ -4,7 +4,7 @@ import { type Timer, attend, inBackground, within } from "../call/timers.js";
 import { concat, toUtf8 } from "../value/bytes.js";
 import type { HiddenDisconnect } from "./disconnect.js";
 import { BODILESS, announcedLength, isTruncated } from "./finality.js";
-import type { RequestGuard } from "./request-guard.js";
+import type { RequestGuard, RequestHead, Template } from "./request-guard.js";
 import type { Result } from "./result.js";
 import { type Running, UNANSWERED_MS } from "./running.js";
 import { type Field, type Head, type Reply, withoutOuter } from "./stored.js";
@@ -20,19 +20,28 @@ interface Handled {
 /** A response with what is recorded of it; or one that is too large, whose body ends its lease. */
 type Answer = { readonly result?: Result; readonly sent: Response } | "broken";
 
-/** Admits a request. `request` is the framework's form of `raw`. */
+export function headOf({ headers, method, url }: Request): RequestHead {
+  const { host, pathname, search } = new URL(url);
+  return {
+    method,
+    target: pathname + search,
+    field: (name) => headers.get(name) ?? (name === "host" ? host : undefined),
+  };
+}
+
+/** Admits a covered request. `request` is the framework's form of `raw`. */
 export function admit<R>(
   guard: RequestGuard<R>,
   request: R,
-  { headers, method, signal, url }: Request,
+  raw: Request,
   read: (limit: number) => Promise<RequestBody>,
+  template?: Template,
 ): Promise<"pass" | Reply | Running> {
-  const { pathname, search } = new URL(url);
+  const { headers, signal } = raw;
   return guard.admit({
+    ...headOf(raw),
     request,
-    method,
-    target: pathname + search,
-    field: (name) => headers.get(name) ?? undefined,
+    template,
     read: async (limit) =>
       Number(headers.get("content-length")) > limit ? "too large" : read(limit),
     gone: signal,

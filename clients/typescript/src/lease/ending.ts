@@ -51,6 +51,8 @@ export interface Facts {
   readonly hasReceipt: boolean;
   /** A lock has no result to protect, so it is freed whenever its block has stopped. */
   readonly isLock?: boolean;
+  /** Whether the action has read `mayHaveRun` or `tookOver`, and so relies on the record. */
+  readonly wasAsked?: boolean;
 }
 
 export function chooseEnding(cause: Cause, facts: Facts): Ending {
@@ -59,7 +61,7 @@ export function chooseEnding(cause: Cause, facts: Facts): Ending {
 }
 
 function endingByCause(cause: Cause, facts: Facts): Ending {
-  const { acquired, isKept, isLock, isLost, isPastMaxHold, onError } = facts;
+  const { acquired, isKept, isLock, isLost, isPastMaxHold, onError, wasAsked = false } = facts;
   if (isPastMaxHold === true && !isKept && cause !== "unsure") {
     // However the action has stopped, a request of it may still be in flight.
     return onError === "keep" ? "keep" : "abandon";
@@ -76,7 +78,7 @@ function endingByCause(cause: Cause, facts: Facts): Ending {
     case "not_begun":
       return mayHaveRun ? "abandon" : "release";
     case "failed":
-      return onError ?? (mayHaveRun || isManual(acquired) ? "abandon" : "release");
+      return onError ?? (wasAsked || mayHaveRun || isManual(acquired) ? "abandon" : "release");
     case "cut_off":
       return "abandon";
     case "unsure":

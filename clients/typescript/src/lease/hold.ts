@@ -7,7 +7,7 @@ import { inBackground, sleep, within } from "../call/timers.js";
 import type { ReceiptAdapter } from "../receipts/adapter.js";
 import type { Db } from "../receipts/database.js";
 import type { PgClient, PgPool } from "../receipts/postgres.js";
-import type { Join } from "../receipts/request.js";
+import { type Join, Joinable } from "../receipts/request.js";
 import { Steps } from "../receipts/steps.js";
 import { type TransactionOptions, transact } from "../receipts/transaction.js";
 import type { Acquired, Completed, Payload, Released, TookOver } from "../value/answers.js";
@@ -22,6 +22,8 @@ import {
   ReceiptError,
   Unavailable,
 } from "../value/errors.js";
+import type { Returned } from "../value/json-form.js";
+import { idempotencyKey } from "../value/provider-key.js";
 import { type Cause, type Ending, causeOf, chooseEnding, isManual } from "./ending.js";
 import { Heartbeats, definiteLoss } from "./heartbeat.js";
 import { vacate } from "./vacate.js";
@@ -81,6 +83,9 @@ export class Lease implements AsyncDisposable {
   readonly #grant: Grant;
   readonly #beats: Heartbeats;
   #isKept = false;
+  #wasAsked = false;
+  /** The writes that the transactions around the acquire had by then. */
+  readonly #earlierWrites = new Map(Joinable.around.map((one) => [one, one.lifetime.sentWrites]));
   #hasEnded = false;
   #isCompleted = false;
   #loss: LeaseLost | undefined;
@@ -112,7 +117,7 @@ export class Lease implements AsyncDisposable {
     this.#cluster = cluster;
     this.#grant = grant;
     this.#beats = new Heartbeats(cluster, { scope, key, token: acquired.token, leaseMs, sentAt });
-    if (this.tookOver !== null) {
+    if (acquired.tookOver !== null) {
       cluster.happened("took_over", scope);
     }
     if (acquired.resumed) {
@@ -136,14 +141,22 @@ export class Lease implements AsyncDisposable {
    * The previous holder if this lease took over its expired or abandoned lease, or else null. That
    * holder may have had a side effect. Use {@link mayHaveRun} to decide whether to check for one,
    * because `tookOver` is also null if the response that reported the takeover was lost.
+   * Reading it counts as reading `mayHaveRun`.
    */
   get tookOver(): TookOver | null {
+    this.#wasAsked = true;
     return this.#grant.acquired.tookOver;
+  }
+
+  /** @internal As {@link tookOver}, but it does not count as the action's question. */
+  get isTakeover(): boolean {
+    return this.#grant.acquired.tookOver !== null;
   }
 
   /**
    * Whether an earlier attempt may have run the action. If true, check for its side effect before
-   * you repeat it. If that check throws, the lease is not released, unless `onError` is "release".
+   * you repeat it. Once you have read this, an error abandons the lease, so that the retry checks
+   * too. `onError` overrides that.
    *
    * This is true after a takeover from another holder, when the same attempt ID resumed its lease
    * after a crash or a lost response, and in a request that runs without the cluster under the
@@ -193,6 +206,15 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
+   * Returns an idempotency key for a call to a payment provider or another API. It is a UUID that is
+   * derived from the lease's scope and key, so every holder of this record gets the same one, in
+   * every language. Give each further call under one lease its own `step`.
+   */
+  idempotencyKey(step = ""): string {
+    return idempotencyKey(this.scope, this.key, step);
+  }
+
+  /**
    * Runs `body` in a database transaction, and commits its result in that transaction as a
    * *receipt* row. If an earlier attempt committed this `step`, returns its result without running
    * `body`. So the writes through `tx` happen exactly once, for as long as the receipt exists. If
@@ -201,30 +223,32 @@ export class Lease implements AsyncDisposable {
    * `db` is an adapter, a `pg.Pool`, or a `pg` client that is not in a transaction. `body` must not
    * commit, roll back or release `tx`. Each transaction of a lease needs its own `step`.
    *
+   * Without the option `codec`, the result's type includes its JSON form, which a retry gets.
+   *
    * This method does not complete the record: `once` or the middleware does that afterwards. With
    * `client.lease` or `client.withLease`, call {@link complete} yourself. Some transaction errors
    * prevent completion: see {@link receiptError}.
    */
-  transaction<T, Tx>(
+  transaction<T, Tx, Own extends Codec | undefined = undefined>(
     db: ReceiptAdapter<Tx>,
     body: (tx: Tx) => T | Promise<T>,
-    options?: TransactionOptions,
-  ): Promise<T>;
-  transaction<T, C extends PgClient = PgClient>(
+    options?: TransactionOptions & { readonly codec?: Own },
+  ): Promise<Returned<T, Own>>;
+  transaction<T, C extends PgClient = PgClient, Own extends Codec | undefined = undefined>(
     db: PgPool<C> | C,
     body: (tx: C) => T | Promise<T>,
-    options?: TransactionOptions,
-  ): Promise<T>;
+    options?: TransactionOptions & { readonly codec?: Own },
+  ): Promise<Returned<T, Own>>;
   /**
    * Runs `body` in a savepoint of `tx`, the request's transaction from `transactionOf`, and writes
    * its result there as a receipt. If an earlier attempt committed this `step`, returns its result
    * without running `body`. The writes commit when the request commits.
    */
-  transaction<T, Tx extends object>(
+  transaction<T, Tx extends object, Own extends Codec | undefined = undefined>(
     tx: Tx,
     body: (tx: Tx) => T | Promise<T>,
-    options?: TransactionOptions,
-  ): Promise<T>;
+    options?: TransactionOptions & { readonly codec?: Own },
+  ): Promise<Returned<T, Own>>;
   async transaction<T, Tx>(
     db: Db<Tx>,
     body: (tx: Tx) => T | Promise<T>,
@@ -241,9 +265,10 @@ export class Lease implements AsyncDisposable {
 
   /**
    * The error of a {@link transaction} that prevents the record from being completed, even if you
-   * caught it. That is any failure of the receipt itself, such as a missing table, a fingerprint
-   * mismatch, or a commit whose outcome is unknown. {@link complete} then ends the lease without deleting the record, and
-   * throws this error. A successful retry of the same step clears it.
+   * caught it. That is any failure of the receipt itself, such as an invalid argument, a missing
+   * table, a fingerprint mismatch, or a commit whose outcome is unknown. {@link complete} then ends
+   * the lease without deleting the record, and throws this error. A successful retry of the same
+   * step clears it, except after an invalid argument.
    */
   get receiptError(): Error | undefined {
     return this.#steps?.blocker;
@@ -257,6 +282,13 @@ export class Lease implements AsyncDisposable {
   /** @internal Undefined unless the lease has joined a transaction. */
   get joins(): readonly Join[] | undefined {
     return this.#joins;
+  }
+
+  /** @internal The open transactions around the running code that have been written to since the acquire. */
+  get uncommittedAround(): Joinable[] {
+    return Joinable.around.filter(
+      (one) => one.lifetime.sentWrites > (this.#earlierWrites.get(one) ?? 0),
+    );
   }
 
   /** @internal Whether a receipt exists, or may. */
@@ -281,6 +313,11 @@ export class Lease implements AsyncDisposable {
     if (this.#grant.maxHoldMs !== undefined) {
       this.#beats.limit(this.#grant.maxHoldMs);
     }
+  }
+
+  /** @internal */
+  get log(): Cluster["log"] {
+    return this.#cluster.log;
   }
 
   /** @internal The fingerprint of the acquire. */
@@ -314,11 +351,25 @@ export class Lease implements AsyncDisposable {
    * limit (`PayloadTooLarge`), or is invalid, call it again with another payload. If you call
    * {@link end} or dispose of the lease after such a refusal, the record is completed without a
    * result, and duplicates get `NoResult`.
+   *
+   * Inside `withTransaction` or a request's transaction that was written to under this lease, it
+   * abandons the lease and throws `ReceiptError`, because those writes could still roll back.
+   * Complete after the commit, or use `once`. To complete regardless, pass `join: false`.
    */
   async complete(
     payload: Payload | null = null,
-    options: EndOptions & { readonly ttlMs?: number | undefined } = {},
+    options: EndOptions & {
+      readonly ttlMs?: number | undefined;
+      readonly join?: false | undefined;
+    } = {},
   ): Promise<Completed> {
+    if (options.join !== false && this.uncommittedAround.length > 0) {
+      await this.endAfter("cut_off");
+      throw new ReceiptError(
+        "complete was called inside a transaction whose writes could still roll back: " +
+          "call it after the commit, or use once. If the result does not depend on those writes, pass join: false",
+      );
+    }
     const { key, scope, token } = this;
     const { timeoutMs, ttlMs } = options;
     const blocker = this.seal() ?? (this.#joins && (await whyUncommitted(this.#joins)));
@@ -428,9 +479,9 @@ export class Lease implements AsyncDisposable {
    * Ends a lease that was neither completed nor released, because its action failed. `error` is the
    * action's error, if you have it. `once` and `withLease` call this method for you.
    *
-   * The record is deleted, so that a retry runs as a first attempt. If an earlier attempt may have
-   * run, or the scope is manual, the lease is abandoned instead, and the next holder sees
-   * `mayHaveRun`. The option `onError` overrides these two rules. An abort or a `TimeoutError`
+   * The record is deleted, so that a retry runs as a first attempt. If the action has read
+   * `mayHaveRun`, an earlier attempt may have run, or the scope is manual, the lease is abandoned
+   * instead, and the next holder sees `mayHaveRun`. The option `onError` overrides these rules. An abort or a `TimeoutError`
    * abandons the lease, and so does exceeding `maxHoldMs` unless `onError` is "keep". A lease with
    * a receipt is never released. After an {@link Unsure} or a {@link keep}, or if it is otherwise
    * lost, the lease is left to expire. This method never throws.
@@ -487,6 +538,7 @@ export class Lease implements AsyncDisposable {
       onError: this.#grant.onError,
       hasReceipt: this.hasReceipt,
       isLock: this.#grant.slot !== undefined,
+      wasAsked: this.#wasAsked,
     });
     if (ending === "keep") {
       this.close();

@@ -56,6 +56,12 @@ export interface ManyOptions<Item, T> extends Omit<
    * order of the items.
    */
   readonly concurrency?: number | undefined;
+  /**
+   * Continues after an item that fails or is held by another caller. By default, with a
+   * `concurrency` of 1, no later action starts then, so that a redelivery keeps the order. A
+   * fingerprint mismatch, an invalid key or an unrecorded result never stops the call.
+   */
+  readonly independent?: boolean | undefined;
 }
 
 /**
@@ -64,20 +70,21 @@ export interface ManyOptions<Item, T> extends Omit<
  * - "ran": this call ran the action. If `error` is set, its `value` is not stored, or not yet.
  * - "replayed": the action ran in an earlier call, or for an earlier item with the same key. If
  *   `error` is set, its result is not available.
- * - "in_progress": another caller holds the lease, or has locked the item's receipt.
+ * - "in_progress": another caller holds the lease, or has locked the item's receipt, or an earlier
+ *   item has stopped the call.
  * - "failed": the action threw an error or never started, or `lease.receiptError` prevented its
  *   completion.
  */
-export type ItemOutcome<T> =
+export type ItemOutcome<T, Stored = T> =
   | { readonly outcome: "ran"; readonly value: T; readonly error?: NotRecorded }
-  | { readonly outcome: "replayed"; readonly value: T; readonly error?: undefined }
+  | { readonly outcome: "replayed"; readonly value: Stored; readonly error?: undefined }
   | { readonly outcome: "replayed"; readonly value?: undefined; readonly error: NoResult }
   | { readonly outcome: "in_progress"; readonly error: AlreadyInProgress | OutcomeUnknown }
   | { readonly outcome: "failed"; readonly error: unknown };
 
-export interface ManyOutcome<T> {
+export interface ManyOutcome<T, Stored = T> {
   /** The outcome of each item, in the order of the items. */
-  readonly outcomes: readonly ItemOutcome<T>[];
+  readonly outcomes: readonly ItemOutcome<T, Stored>[];
   /**
    * The number of leading items that are done. A consumer may acknowledge these items, and must
    * have the rest redelivered: in Kafka, seek back to the first of them. An item with a permanent
@@ -89,22 +96,30 @@ export interface ManyOutcome<T> {
 }
 
 /** The first item with some key. */
-interface Entry<Item, T> {
-  readonly item: Item;
-  readonly run: Run<T>;
-  readonly fingerprint: string | undefined;
-  /** Undefined if the item has its outcome without an action. */
-  lease?: Promise<Lease | undefined>;
-  outcome?: ItemOutcome<T>;
+class Entry<Item, T> {
+  /** Resolves to undefined if the item has its outcome without an action. */
+  lease: Promise<Lease | undefined> | undefined;
+  outcome: ItemOutcome<T> | undefined;
   /** What later items with its key are handed. */
-  payload?: Payload | null;
+  payload: Payload | null | undefined;
+
+  /** `followsFailure`: whether an earlier item has failed before any record was acquired. */
+  constructor(
+    readonly item: Item,
+    readonly run: Run<T>,
+    readonly fingerprint: string | undefined,
+    readonly followsFailure: boolean,
+  ) {}
 }
+
+/** In place of a lease that has been used, so that it is not kept until the end of the call. */
+const USED = Promise.resolve(undefined);
 
 /** One call for many items. */
 export class Many<Item, T> {
   readonly #entries = new Map<string, Entry<Item, T>>();
-  /** Gives the outcome of each item, once the entries have theirs. */
-  readonly #outcomes: (() => ItemOutcome<T> | undefined)[] = [];
+  /** For each item, its entry, or what gives its outcome once the entries have theirs. */
+  readonly #outcomes: (Entry<Item, T> | (() => ItemOutcome<T> | undefined))[] = [];
   readonly #recordings: Promise<void>[] = [];
 
   constructor(
@@ -119,20 +134,29 @@ export class Many<Item, T> {
     items: readonly Item[],
     action: (item: Item, lease: Lease) => T | Promise<T>,
   ): Promise<ManyOutcome<T>> {
-    const { concurrency = 1, signal } = this.options;
+    const { concurrency = 1, independent = false, signal } = this.options;
     if (!(concurrency >= 1)) {
       throw new InvalidArgument("must be at least 1", "concurrency");
     }
     const entries = await this.#plan(items);
     let [next, asked, turnAt] = [0, 0, performance.now() + TURN_MS];
+    const keepsOrder = concurrency < 2 && !independent;
+    let isStopped = false;
     const work = async () => {
       for (let entry = entries[next++]; entry !== undefined; entry = entries[next++]) {
+        isStopped ||= entry.followsFailure;
+        if (keepsOrder && isStopped) {
+          this.#recordings.push(this.#skip(entry));
+          continue;
+        }
         if (asked - next < AHEAD / 2) {
           entries.slice(asked, next + AHEAD - 1).forEach((ahead) => void this.#hold(ahead));
           asked = next + AHEAD - 1;
         }
-        const lease = await this.#hold(entry);
+        const lease = entry.outcome === undefined ? await this.#hold(entry) : undefined;
+        entry.lease = USED;
         if (lease === undefined) {
+          isStopped ||= entry.outcome?.outcome !== "replayed" && !isPermanent(entry.outcome?.error);
           continue;
         }
         const { item } = entry;
@@ -155,6 +179,7 @@ export class Many<Item, T> {
           }
         } catch (error) {
           entry.outcome = failure(lease, error);
+          isStopped ||= !(lease.receiptError instanceof FingerprintMismatch);
         }
         if (blockedMs > TRIVIAL_MS || tookMs > TRIVIAL_ASYNC_MS || began + tookMs > turnAt) {
           await new Promise<void>(soon);
@@ -236,23 +261,26 @@ export class Many<Item, T> {
     const { fingerprint: print, ...others } = this.options;
     // Options that are not valid are the fault of the call, and not of an item.
     new Run(this.cluster, this.codec, this.scope, "", others);
+    let followsFailure = false;
     for (const item of items) {
+      let key: string | undefined;
       try {
-        const key = keyText(this.key(item));
+        key = keyText(this.key(item));
         const fingerprint = print && (await print(item));
         const first = this.#entries.get(key);
         if (first === undefined) {
           const options = fingerprint === undefined ? others : { ...others, fingerprint };
           const run = new Run(this.cluster, this.codec, this.scope, key, options);
-          const entry: Entry<Item, T> = { item, run, fingerprint };
+          const entry = new Entry(item, run, fingerprint, followsFailure);
           this.#entries.set(key, entry);
-          this.#outcomes.push(() => entry.outcome);
+          this.#outcomes.push(entry);
         } else if (first.fingerprint === fingerprint) {
           this.#outcomes.push(() => repeated(first));
         } else {
           throw new FingerprintMismatch(String(first.fingerprint), String(fingerprint));
         }
       } catch (error) {
+        followsFailure ||= key !== undefined && !isPermanent(error);
         this.#outcomes.push(() => ({ outcome: "failed", error }));
       }
     }
@@ -279,6 +307,16 @@ export class Many<Item, T> {
     ));
   }
 
+  /** Gives back the lease of an item after the one that has stopped the call. */
+  async #skip(entry: Entry<Item, T>): Promise<void> {
+    await (await entry.lease)?.endAfter("not_begun");
+    const { signal } = this.options;
+    entry.outcome ??=
+      signal?.aborted === true
+        ? { outcome: "failed", error: signal.reason }
+        : { outcome: "in_progress", error: notStarted() };
+  }
+
   async #record(entry: Entry<Item, T>, lease: Lease, value: T): Promise<void> {
     try {
       entry.payload = await entry.run.record(lease, value, "now");
@@ -294,21 +332,27 @@ export class Many<Item, T> {
     const error = new ResultNotSerializable(values, lease.token, why);
     entry.outcome = { outcome: "ran", value: undefined as T, error };
     entry.run.join(lease);
-    await lease.complete(markOf(why)).catch(() => undefined);
+    await lease.complete(markOf(why), { join: false }).catch(() => undefined);
     await lease.end();
   }
 
   async #conclude(): Promise<ManyOutcome<T>> {
     await Promise.all(this.#recordings);
-    const outcomes = this.#outcomes.map((outcome) => outcome()) as ItemOutcome<T>[];
+    const outcomes = this.#outcomes.map((of) =>
+      of instanceof Entry ? of.outcome : of(),
+    ) as ItemOutcome<T>[];
     const open = outcomes.findIndex((outcome) => !isDone(outcome));
     return { outcomes, committable: open < 0 ? outcomes.length : open };
   }
 }
 
-async function holdOrReplay<T>(run: Run<T>): Promise<Lease | { payload: Payload | null }> {
-  const payload = run.uncommitted();
-  return payload === undefined ? await run.hold() : { payload };
+function holdOrReplay<T>(run: Run<T>): Promise<Lease | { payload: Payload | null }> {
+  try {
+    const payload = run.uncommitted();
+    return payload === undefined ? run.hold() : Promise.resolve({ payload });
+  } catch (error) {
+    return Promise.reject(error as Error);
+  }
 }
 
 /**
@@ -318,6 +362,16 @@ async function holdOrReplay<T>(run: Run<T>): Promise<Lease | { payload: Payload 
 function isDone<T>({ error, outcome }: ItemOutcome<T>): boolean {
   const isMarked = error instanceof ResultTooLarge || error instanceof ResultNotSerializable;
   return outcome === "replayed" || (outcome === "ran" && (error === undefined || isMarked));
+}
+
+/** Whether an item can never run, so that no later item has to wait for it. */
+function isPermanent(error: unknown): boolean {
+  return error instanceof FingerprintMismatch || error instanceof InvalidArgument;
+}
+
+function notStarted(): AlreadyInProgress {
+  const message = "not started, because an earlier item is not done";
+  return Object.assign(new AlreadyInProgress(0, "", null), { message });
 }
 
 /** The outcome of an item whose lease ends without a result. */

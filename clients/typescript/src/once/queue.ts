@@ -1,5 +1,6 @@
 /** Concurrent calls of `once` in one process that share one run. */
 
+import { rethrowNoted } from "../call/busy.js";
 import { within } from "../call/timers.js";
 import type { Payload } from "../value/answers.js";
 import { AlreadyInProgress, TenureError } from "../value/errors.js";
@@ -91,7 +92,7 @@ export class Queue {
   result(limits: WaitLimits): Payload | null | undefined {
     const isBusy = this.#error instanceof AlreadyInProgress && waitLeftMs(limits) > 0;
     if (this.#payload === undefined && this.#error !== undefined && !isBusy) {
-      throw this.#error;
+      rethrowNoted(this.#error);
     }
     return this.#payload;
   }

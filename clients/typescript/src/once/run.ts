@@ -1,5 +1,6 @@
 /** The steps of one action: acquire its record, run it, and record or replay its result. */
 
+import { rethrowNoted } from "../call/busy.js";
 import { type CallOptions, type Cluster, type Limits, duration } from "../call/cluster.js";
 import { Context } from "../call/context.js";
 import { Reachability } from "../call/reachability.js";
@@ -21,6 +22,7 @@ import {
   ResultNotSerializable,
   ResultTooLarge,
 } from "../value/errors.js";
+import { refusePlaceholder } from "../value/placeholders.js";
 import { hold } from "./acquire.js";
 import { type JoinedResult, findJoined, recordAfterCommit } from "./joined.js";
 import { type WaitLimits, waitLeftMs } from "./queue.js";
@@ -57,9 +59,9 @@ export interface AcquireOptions extends CallOptions {
 export interface LeaseOptions extends AcquireOptions {
   /**
    * How the lease ends if the action throws. By default it is released, so that a retry runs as a
-   * first attempt. If an earlier attempt may have run, or the scope is manual, the default is to
-   * abandon it, and the next holder sees `mayHaveRun`. Some cases override this option, such as a
-   * receipt, an abort or an `Unsure`: see {@link Lease.end}.
+   * first attempt. If the action has read `mayHaveRun`, an earlier attempt may have run, or the scope
+   * is manual, the default is to abandon it, and the next holder sees `mayHaveRun`. Some cases
+   * override this option, such as a receipt, an abort or an `Unsure`: see {@link Lease.end}.
    */
   readonly onError?: Ending | undefined;
 }
@@ -107,11 +109,11 @@ export interface OnceOptions<T> extends LeaseOptions {
 
 /**
  * The result of `client.once`. Either this call ran the action and `value` is its return value, or
- * an earlier call did and `value` is the stored result.
+ * an earlier call did and `value` is the stored result, of the type `Stored`.
  */
-export type Outcome<T> =
+export type Outcome<T, Stored = T> =
   | { readonly outcome: "ran"; readonly value: T }
-  | { readonly outcome: "replayed"; readonly value: T };
+  | { readonly outcome: "replayed"; readonly value: Stored };
 
 /** How a wrapper of this package differs from `once`. */
 export interface Role {
@@ -125,6 +127,8 @@ export interface Role {
   readonly hidesWait?: boolean;
   /** Whether the wrapper has run the action before, even if no record shows that. */
   readonly hasRun?: boolean;
+  /** Replaces the client's display name. */
+  readonly holder?: string;
   readonly onRetry?: Limits["onRetry"];
   readonly lock?: { readonly limit: number; readonly holder: string; readonly waitMs: number };
 }
@@ -187,7 +191,7 @@ export class Run<T> implements WaitLimits {
     this.#cluster = cluster;
     this.#codec = options.codec ?? codec;
     this.#scope = scope;
-    this.#key = keyText(key);
+    this.#key = role.lock ? keyText(key) : refusePlaceholder(keyText(key));
     this.#leaseMs = duration(leaseMs, "leaseMs");
     this.#options = options;
     this.#role = role;
@@ -296,7 +300,7 @@ export class Run<T> implements WaitLimits {
       onRetry,
       warnsOfLoss,
     } = this.#role;
-    const { holder } = lock ?? cluster;
+    const holder = lock?.holder ?? this.#role.holder ?? cluster.holder;
     const knownTo = hidesAttempt
       ? "nobody"
       : this.#options.attempt === undefined
@@ -322,25 +326,27 @@ export class Run<T> implements WaitLimits {
       withdrawal,
     );
     const held = this.waitMs > 0 ? holding.finally(this.waited.bind(this)) : holding;
-    return held.then(({ answer, key, sentAt, slot }) =>
-      answer.outcome === "replay"
-        ? answer
-        : new Lease(cluster, {
-            scope,
-            key,
-            leaseMs,
-            acquired: hasRun && answer.tookOver === null ? { ...answer, resumed: true } : answer,
-            sentAt,
-            fingerprint,
-            codec: this.#codec,
-            onError,
-            maxHoldMs,
-            warnsOfLoss,
-            hidesLoss,
-            slot: lock && slot,
-            withdrawal,
-            signal,
-          }),
+    return held.then(
+      ({ answer, key, sentAt, slot }) =>
+        answer.outcome === "replay"
+          ? answer
+          : new Lease(cluster, {
+              scope,
+              key,
+              leaseMs,
+              acquired: hasRun && answer.tookOver === null ? { ...answer, resumed: true } : answer,
+              sentAt,
+              fingerprint,
+              codec: this.#codec,
+              onError,
+              maxHoldMs,
+              warnsOfLoss,
+              hidesLoss,
+              slot: lock && slot,
+              withdrawal,
+              signal,
+            }),
+      rethrowNoted,
     );
   }
 
@@ -429,13 +435,13 @@ export class Run<T> implements WaitLimits {
     const { shrink } = this.#options;
     try {
       try {
-        await lease.complete(payload, { timeoutMs });
+        await lease.complete(payload, { timeoutMs, join: false });
       } catch (error) {
         if (shrink === undefined || !(error instanceof PayloadTooLarge)) {
           throw error;
         }
         payload = this.#codec.encode(shrink(value));
-        await lease.complete(payload, { timeoutMs });
+        await lease.complete(payload, { timeoutMs, join: false });
       }
     } catch (error) {
       if (error instanceof PayloadTooLarge) {

@@ -30,6 +30,8 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
   readonly beforeCommit: (() => unknown)[] = [];
   /** Whether others may have to wait for the transaction, in the database or for a lock. */
   hasLocks = false;
+  /** How many statements that may write were sent, even if they were rolled back since. */
+  sentWrites = 0;
   /** Why a write that would have escaped the transaction was refused. */
   refusal: ReceiptError | undefined;
   /**
@@ -201,6 +203,7 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
         watcher(effect, span);
       }
       span.writes += Number(mayWrite(effect));
+      this.sentWrites += Number(mayWrite(effect));
       this.hasLocks ||= effect !== "read";
       this.#hasRead ||= effect === "read" || effect === "call";
     }

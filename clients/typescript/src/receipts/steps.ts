@@ -5,6 +5,9 @@ import { InvalidArgument, ReceiptError } from "../value/errors.js";
 /** An error blocks the step: the record must not be completed, unless a retry succeeds. */
 export type StepState = "running" | "committed" | Error;
 
+/** No valid step has this name, so no later transaction clears its failure. */
+const REFUSED = "\0";
+
 export class Steps {
   readonly #states = new Map<string, StepState>();
   /** The failures of receipts that certainly have no effect. They also block their steps. */
@@ -32,6 +35,16 @@ export class Steps {
     }
     this.#states.set(step, "running");
     return before;
+  }
+
+  /** Keeps an action that catches an invalid transaction's error from completing without its writes. */
+  unlessRefused<T>(check: () => T): T {
+    try {
+      return check();
+    } catch (error) {
+      this.fail(REFUSED, error);
+      throw error;
+    }
   }
 
   fail(step: string, error: unknown): void {

@@ -53,21 +53,10 @@ export async function transact<T, Tx>(
   body: (tx: Tx) => T | Promise<T>,
   options: TransactionOptions,
 ): Promise<T> {
-  const { codec = owner.codec, isolation, step = "", waitMs } = options;
-  if (typeof step !== "string" || !/^[^\p{Cc}\p{Cs}]{0,64}$/u.test(step)) {
-    throw new InvalidArgument("must have up to 64 characters, and no control character", "step");
-  }
-  const given = Joinable.of(db);
-  const outer = given?.kind === "request" ? given : undefined;
-  const database = (outer?.savepoints() as Database<Tx> | undefined) ?? new Database(db);
-  const receipt = new Receipt(database, {
-    ...owner,
-    isolation,
-    step,
-    waitMs,
-    outer: outer?.lifetime,
-  });
-  const before = steps.begin(step);
+  const { codec = owner.codec, step = "" } = options;
+  const { before, database, outer, receipt } = steps.unlessRefused(() =>
+    begin(owner, steps, db, step, options),
+  );
   const thrown = new Set<unknown>();
   let value: unknown;
   const run = async (tx: Tx) => {
@@ -102,6 +91,25 @@ export async function transact<T, Tx>(
   } finally {
     steps.end(step, receipt.state ?? before);
   }
+}
+
+/** Checks the arguments, and marks the step as running. */
+function begin<Tx>(
+  owner: Owner,
+  steps: Steps,
+  db: Db<Tx>,
+  step: string,
+  { isolation, waitMs }: TransactionOptions,
+) {
+  if (typeof step !== "string" || !/^[^\p{Cc}\p{Cs}]{0,64}$/u.test(step)) {
+    throw new InvalidArgument("must have up to 64 characters, and no control character", "step");
+  }
+  const given = Joinable.of(db);
+  const outer = given?.kind === "request" ? given : undefined;
+  const database = (outer?.savepoints() as Database<Tx> | undefined) ?? new Database(db);
+  const terms = { ...owner, isolation, step, waitMs, outer: outer?.lifetime };
+  const receipt = new Receipt(database, terms);
+  return { database, outer, receipt, before: steps.begin(step) };
 }
 
 /** Whether the database has rejected the body's writes at the commit. That is the body's own error. */

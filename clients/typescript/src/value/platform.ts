@@ -6,6 +6,7 @@
 interface Builtins {
   "node:async_hooks": typeof import("node:async_hooks");
   "node:buffer": typeof import("node:buffer");
+  "node:crypto": typeof import("node:crypto");
   "node:diagnostics_channel": typeof import("node:diagnostics_channel");
   "node:dns": typeof import("node:dns");
   "node:fs": typeof import("node:fs");

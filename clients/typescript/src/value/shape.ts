@@ -82,7 +82,7 @@ function convert(value: unknown, type: unknown): unknown {
   if (namesBytes(type)) {
     const bytes = typeof value === "string" ? fromBase64(value) : undefined;
     expect(bytes !== undefined, "base64");
-    return type === NodeBuffer ? NodeBuffer?.from(bytes) : bytes;
+    return type === NodeBuffer ? NodeBuffer?.from(bytes.buffer) : bytes;
   }
   return (type as (json: unknown) => unknown)(revive(value, undefined));
 }

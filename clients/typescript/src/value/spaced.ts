@@ -12,10 +12,13 @@
 import { toBase64 } from "./bytes.js";
 import { builtin } from "./platform.js";
 import { type Shape, revive } from "./shape.js";
+import { StandIns } from "./stand-ins.js";
 
 const NodeBuffer = builtin("node:buffer")?.Buffer;
 const STRING_TYPES: Shape[] = [Date, Uint8Array, NodeBuffer ?? Uint8Array];
-const TOKEN = /( *)("[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*)/g;
+/** All up to the next space outside of a string. */
+const UNMARKED = /[^" ]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^" ]*)*/y;
+const MARK = /( +)(-?\d[\d.eE+-]*)?/y;
 
 /** The marked JSON of a value of one of these types. A program's own `toJSON` has priority. */
 export function spaced(value: unknown): string | undefined {
@@ -33,22 +36,39 @@ export function spaced(value: unknown): string | undefined {
 }
 
 export function parseSpaced(text: string, revivesDates: boolean): unknown {
-  // The reviver of Node.js 20 is not given the source of a value.
-  const tag = `${crypto.randomUUID()}:`;
-  const values: unknown[] = [];
-  const tagged = text.replace(TOKEN, (match, spaces: string, token: string) => {
-    const isString = token.startsWith('"');
-    if (spaces === "" || (spaces === " " && isString && !revivesDates)) {
-      return match;
+  const standIns = new StandIns();
+  let [tagged, copied] = ["", 0];
+  for (let place = 0; ;) {
+    UNMARKED.lastIndex = place;
+    UNMARKED.test(text);
+    const start = (MARK.lastIndex = UNMARKED.lastIndex);
+    const [, spaces, digits] = MARK.exec(text) ?? [];
+    if (spaces === undefined) {
+      return standIns.parse(tagged + text.slice(copied));
     }
-    const value = isString
-      ? revive(JSON.parse(token), STRING_TYPES[spaces.length - 1])
-      : BigInt(token);
-    return `"${tag}${String(values.push(value) - 1)}"`;
-  });
-  return JSON.parse(tagged, (_, part: unknown) =>
-    typeof part === "string" && part.startsWith(tag)
-      ? values[Number(part.slice(tag.length))]
-      : part,
-  );
+    place = MARK.lastIndex;
+    const type = STRING_TYPES[spaces.length - 1];
+    let value: unknown;
+    if (digits !== undefined) {
+      value = BigInt(digits);
+    } else if (text[place] === '"' && type !== undefined && (revivesDates || type !== Date)) {
+      const token = stringAt(text, place);
+      const content: unknown = token.includes("\\") ? JSON.parse(token) : token.slice(1, -1);
+      value = revive(content, type);
+      place += token.length;
+    } else {
+      continue;
+    }
+    tagged += text.slice(copied, start) + standIns.for(value);
+    copied = place;
+  }
+}
+
+/** The JSON of the string that starts here. A time or base64 contains no quote. */
+function stringAt(text: string, start: number): string {
+  const end = text.indexOf('"', start + 1);
+  if (end < 0) {
+    throw new SyntaxError("a string has no end");
+  }
+  return text.slice(start, end + 1);
 }

@@ -28,7 +28,7 @@ const ADVISORY = /\b(pg_(try_)?advisory_\w+|get_lock)\s*\(/;
 /** A name before a parenthesis, unless it is an alias, a type or a common table expression. */
 const CALLED = /(\bas\s+|::\s*|\bwith\s+(?:recursive\s+)?)?\b([a-z_][\w$]*)\s*\(/g;
 
-/** Keywords, and the functions of both databases that write nothing. */
+/** Keywords, and the functions of both databases that write nothing which a rollback would undo. */
 const HARMLESS = new RegExp(
   `^(${`select from where and or not in exists any all some on using as join lateral over filter group by
   having union intersect except values when then else case between like ilike distinct limit offset
@@ -53,7 +53,7 @@ const HARMLESS = new RegExp(
   ts_rank ts_rank_cd ts_headline jsonb?_\\w+ row_to_json array_\\w+ string_to_array cardinality unnest
   generate_series gen_random_uuid uuid uuid_generate_v4 st_\\w+
   current_setting set_config current_schema current_database database version connection_id
-  last_insert_id found_rows row_count currval lastval sleep pg_sleep pg_backend_pid pg_typeof
+  last_insert_id found_rows row_count nextval currval lastval sleep pg_sleep pg_backend_pid pg_typeof
   pg_(try_)?advisory_\\w+ get_lock release_lock`
     .trim()
     .replace(/\s+/g, "|")})$`,
