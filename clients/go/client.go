@@ -135,3 +135,6 @@ func (c *Client) observe(event Event) {
 }
 
 func (c *Client) log() *slog.Logger { return c.config.log() }
+
+// Holder returns the display name under which the client holds leases. See [Config.Holder].
+func (c *Client) Holder() string { return c.config.Holder }

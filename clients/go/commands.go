@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"tenure/internal/input"
 	"tenure/internal/wire"
 )
 
@@ -244,6 +245,10 @@ func (c *Client) acquire(ctx context.Context, records wire.Command, o *options) 
 	}
 	if records.Names != nil && o.wait > 0 {
 		return nil, wire.Reply{}, invalid("wait_ms", "an acquire of several records never waits")
+	}
+	isPlaceholder := func(name wire.Name) bool { return input.IsPlaceholderKey(name.Key) }
+	if !o.isLock && (records.Name != nil && isPlaceholder(*records.Name) || slices.ContainsFunc(records.Names, isPlaceholder)) {
+		return nil, wire.Reply{}, invalid("key", input.PlaceholderRule)
 	}
 	if records.Name != nil {
 		c.early.await(ctx, Name(*records.Name), o.timeout)

@@ -65,9 +65,8 @@ type Config struct {
 	// SendTimeout limits how long the client waits for a node's response before it tries another
 	// node. The time that the request may wait for another holder is added. The default is 4 s.
 	SendTimeout time.Duration
-	// DialTimeout is the time limit for connecting to a node. The default is 1 s. For a minute
-	// after a leader change, a client without a region allows four times as long for the first
-	// response on a connection.
+	// DialTimeout is the time limit for connecting to a node. The default is 1 s. A connection
+	// with TLS takes three round trips, so raise it if one takes more than 300 ms.
 	DialTimeout time.Duration
 	// RecordWithin is how long the client keeps trying to store the result of an action or a
 	// [Lease], even after the call has returned. It does not apply to [Client.Complete] or

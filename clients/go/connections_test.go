@@ -95,24 +95,13 @@ const slowerThanADial = int64(1200 * time.Millisecond)
 func TestATransferClosesNoSlowConnection(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, true, func(*http.Request) {})
-	client := g.connect(t, tenure.Config{SendTimeout: time.Minute})
+	client := g.connect(t, tenure.Config{SendTimeout: time.Minute, DialTimeout: time.Minute})
 	g.latency.Store(slowerThanADial)
 	g.elect("new:1")
 	is(t, withdraw(client), nil)
 	first := g.lastConnection()
 	is(t, withdraw(client), nil)
 	equal(t, g.lastConnection(), first)
-}
-
-func TestARedialAfterALeaderChangeMayTakeLongerThanTheDialTimeout(t *testing.T) {
-	t.Parallel()
-	g := startGateway(t, true, func(*http.Request) {})
-	client := g.connect(t, tenure.Config{})
-	g.elect("new:1")
-	is(t, withdraw(client), nil)
-	g.CloseClientConnections()
-	g.latency.Store(slowerThanADial)
-	is(t, withdraw(client), nil)
 }
 
 func TestADialThatABalancerGivesToAFrozenNodeIsLeft(t *testing.T) {

@@ -158,7 +158,7 @@ func (s *consumption) run(ctx context.Context, w telemetry.Watch) (runEnding, er
 	default:
 		return hasFailed, err
 	}
-	if s.runs++; s.runs > 1 && !lease.MayHaveRun() {
+	if s.runs++; s.runs > 1 && !lease.grant.MayHaveRun() {
 		lease.grant.Resumed = true // the record of the last run was deleted
 	}
 	act := func(ctx context.Context) error { return s.action(ctx, lease) }

@@ -66,6 +66,7 @@ type facts struct {
 	hasReceipt    bool   // a receipt exists, or may
 	isPastMaxHold bool   // the time of WithMaxHold is over
 	isLock        bool   // the next holder needs no trace of this one, except in a manual scope
+	wasAsked      bool   // the action checks for an earlier effect, and so relies on the record
 }
 
 // chooseEnding is the one place that decides how a lease ends without a result.
@@ -98,7 +99,7 @@ func endingByError(f facts) Ending {
 		return Abandon
 	case f.onError != "":
 		return f.onError
-	case f.grant.MayHaveRun() || f.grant.Manual:
+	case f.wasAsked || f.grant.MayHaveRun() || f.grant.Manual:
 		return Abandon
 	}
 	return Release

@@ -123,6 +123,7 @@ func (c combination) facts(t *testing.T) []facts {
 		f.isKept = c["kept"].(bool) || c["lease"] == "lost"
 		f.isPastMaxHold = c["lease"] == "past_max_hold"
 		f.hasReceipt, f.isLock = c["receipt"].(bool), c["lock"].(bool)
+		f.wasAsked = c["asked"].(bool)
 	}
 	return ways
 }

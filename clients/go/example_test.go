@@ -215,11 +215,11 @@ func ExampleOnceMany() {
 	}
 	// Output:
 	// handling a
-	// handling b
 	// dead letter 1
 	// dead letter 3
 	// committed 4
 	// handling held
+	// handling b
 	// committed 6
 }
 

@@ -151,9 +151,13 @@ func (l *Lease) unlock() {
 		return
 	}
 	l.cancel(over)
-	// A heartbeat may hear of the holder's own complete before the holder does.
-	isOwn := over.CurrentToken == l.Token() || over.Reason == "released" || over.Reason == "abandoned" || over.Reason == "kept"
-	if isNews && !isOwn {
+	if isNews && !l.isOwnEnd(over) {
 		l.reportLoss(over)
 	}
+}
+
+// isOwnEnd reports whether the holder itself has ended the lease. A heartbeat may hear of the holder's
+// own complete before the holder does.
+func (l *Lease) isOwnEnd(over *LeaseLostError) bool {
+	return over.CurrentToken == l.Token() || over.Reason == "released" || over.Reason == "abandoned" || over.Reason == "kept"
 }

@@ -1,8 +1,11 @@
 package tenure_test
 
 import (
+	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -11,64 +14,74 @@ import (
 	"tenure"
 )
 
-const (
-	unknownOutcome = `{"outcome":"unknown","code":"outcome_unknown"}`
-	noLeader       = `{"outcome":"refused","code":"no_leader"}`
-	hangs          = ""
-)
+// A failure is a response of the home node, as in home.json. With the code "hang", there is none.
+type failure struct {
+	Code, Leader string
+	TimedOut     bool `json:"timed_out"`
+}
 
-// A regions has a node in us and one in eu, where the client is.
+// A regions has two nodes that are named like their regions.
 type regions struct {
 	client *tenure.Client
 
-	mu      sync.Mutex
-	leaders map[string]string
-	// failures has what the next releases at home get, and the leader that home names from then on.
-	failures [][2]string
+	mu       sync.Mutex
+	leaders  map[string]string
+	failures []failure // for the next commands at home
 	sends    []string
 	probes   int
 }
 
 func atHome(t *testing.T) *regions {
-	w := &regions{leaders: map[string]string{"us": "old:1", "eu": "old:1"}}
-	nodes := []*node{start(t, w.node("us")), start(t, w.node("eu"))}
-	w.client = clientOf(tenure.Config{Region: "eu", OnlyEndpoints: true, DialTimeout: time.Minute, SendTimeout: time.Minute, Timeout: time.Minute}, nodes...)
+	w := &regions{leaders: map[string]string{"abroad": "old", "home": "old"}}
+	nodes := []*node{start(t, w.node("abroad")), start(t, w.node("home"))}
+	w.client = clientOf(tenure.Config{Region: "home", OnlyEndpoints: true, DialTimeout: time.Minute, SendTimeout: time.Minute, Timeout: time.Minute}, nodes...)
 	// On a busy machine, the first search may miss the node.
-	eventually(t, func() bool { return w.release(t) == "eu" })
+	eventually(t, func() bool { return w.release(t) == "home" })
 	return w
 }
 
 func (w *regions) node(region string) *node {
 	return &node{region: region, intercept: func(response http.ResponseWriter, r *http.Request) bool {
-		body, fails := w.arrive(region, r.URL.Path, response.Header())
-		if fails && body == hangs {
+		code := w.arrive(region, r, response.Header())
+		switch {
+		case code == "hang":
 			io.ReadAll(r.Body)
 			<-r.Context().Done()
-		} else if fails {
-			response.WriteHeader(http.StatusServiceUnavailable)
-			io.WriteString(response, body)
+		case code != "":
+			outcome := map[string]string{"no_leader": "refused", "outcome_unknown": "unknown"}[code]
+			http.Error(response, fmt.Sprintf(`{"code":%q,"outcome":%q}`, code, outcome), http.StatusServiceUnavailable)
+		case r.URL.Path == "/v1/extend":
+			io.WriteString(response, `{"outcome":"extended","token":7}`)
+		default:
+			return false
 		}
-		return fails
+		return true
 	}}
 }
 
-func (w *regions) arrive(region, path string, header http.Header) (body string, fails bool) {
+func (w *regions) arrive(region string, r *http.Request, header http.Header) (code string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if path == "/livez" && region == "eu" {
+	if r.URL.Path == "/livez" && region == "home" {
 		w.probes++
 	}
-	if path == "/v1/release" {
-		w.sends = append(w.sends, region)
-		if fails = region == "eu" && len(w.failures) > 0; fails {
-			body, w.leaders[region], w.failures = w.failures[0][0], w.failures[0][1], w.failures[1:]
+	var f failure
+	if r.Method == http.MethodPost {
+		if w.sends = append(w.sends, region); region == "home" && len(w.failures) > 0 {
+			f, w.failures = w.failures[0], w.failures[1:]
+			w.leaders[region] = f.Leader
 		}
 	}
-	if fails && body == hangs {
-		w.leaders["us"] = w.leaders[region]
+	if f.Code == "hang" {
+		w.leaders["abroad"] = f.Leader
 	}
-	header.Set("X-Tenure-Leader", w.leaders[region])
-	return body, fails
+	if f.TimedOut {
+		header.Set("X-Tenure-Timed-Out", "true")
+	}
+	if leader := w.leaders[region]; leader != "" {
+		header.Set("X-Tenure-Leader", leader+":1")
+	}
+	return f.Code
 }
 
 func (w *regions) with(change func()) {
@@ -77,59 +90,67 @@ func (w *regions) with(change func()) {
 	change()
 }
 
-func (w *regions) fail(body, leader string) {
-	w.with(func() { w.failures = append(w.failures, [2]string{body, leader}) })
-}
+func (w *regions) fail(failures ...failure) { w.with(func() { w.failures = failures }) }
 
-// release returns where its sends went.
-func (w *regions) release(t *testing.T) (sends string) {
-	is(t, w.client.Release(ctx, "s", "k", 7), nil)
+// sendsOf returns where the sends of the call that has ended with err went.
+func (w *regions) sendsOf(t *testing.T, err error) (sends string) {
+	is(t, err, nil)
 	w.with(func() { sends, w.sends = strings.Join(w.sends, ","), nil })
 	return sends
 }
 
-func TestAnUnknownOutcomeAfterALeaderChangeIsRetriedAtHomeOnce(t *testing.T) {
-	t.Parallel()
-	for _, leader := range []string{"new:1", ""} {
-		w := atHome(t)
-		w.fail(unknownOutcome, leader)
-		equal(t, []string{w.release(t), w.release(t)}, []string{"eu,eu", "eu"})
-	}
-	w := atHome(t)
-	w.fail(unknownOutcome, "new:1")
-	w.fail(unknownOutcome, "newer:1")
-	equal(t, w.release(t), "eu,eu,us")
+func (w *regions) release(t *testing.T) string {
+	return w.sendsOf(t, w.client.Release(ctx, "s", "k", 7))
 }
 
-func TestAHomeNodeThatTimesOutWithTheSameLeaderIsLeft(t *testing.T) {
+// extend sends what a lease sends as its heartbeat.
+func (w *regions) extend(t *testing.T) string {
+	return w.sendsOf(t, errOf(w.client.Extend(ctx, "s", "k", 7, time.Hour)))
+}
+
+func TestTheCallsOfTheSharedTableOfHomeRules(t *testing.T) {
 	t.Parallel()
-	w := atHome(t)
-	w.with(func() { w.leaders["us"] = "new:1" })
-	w.fail(unknownOutcome, "old:1")
-	equal(t, []string{w.release(t), w.release(t)}, []string{"eu,us", "us"})
+	var table struct {
+		Calls []struct {
+			Name, Next string
+			Failures   []failure
+			Sends      []string
+		}
+	}
+	is(t, json.Unmarshal(must(os.ReadFile("../../crates/api/tests/home.json")), &table), nil)
+	equal(t, len(table.Calls) > 0, true)
+	for _, test := range table.Calls {
+		for command, send := range map[string]func(*regions, *testing.T) string{"release": (*regions).release, "extend": (*regions).extend} {
+			t.Run(test.Name+"/"+command, func(t *testing.T) {
+				w := atHome(t)
+				w.fail(test.Failures...)
+				equal(t, []string{send(w, t), send(w, t)}, []string{strings.Join(test.Sends, ","), test.Next})
+			})
+		}
+	}
 }
 
 func TestARequestThatHangsAfterALeaderChangeIsResentButHomeStaysHome(t *testing.T) {
 	t.Parallel()
 	w, began := atHome(t), time.Now()
-	w.fail(hangs, "new:1")
-	equal(t, len(w.release(t)), len("eu,us"))
+	w.fail(failure{Code: "hang", Leader: "new"})
+	equal(t, strings.Count(w.release(t), ","), 1)
 	equal(t, time.Since(began) > 1250*time.Millisecond, true)
-	equal(t, w.release(t), "eu")
+	equal(t, w.release(t), "home")
 }
 
 func TestAHomeNodeThatIsCutOffIsUsedAgainOnceItNamesALeader(t *testing.T) {
 	t.Parallel()
 	w := atHome(t)
-	w.fail(noLeader, "")
-	equal(t, w.release(t), "eu,us")
+	w.fail(failure{Code: "no_leader"})
+	equal(t, w.release(t), "home,abroad")
 	w.with(func() { w.probes = 0 })
 	// By the second search, the first has had its effect.
 	eventually(t, func() (hasSearched bool) {
-		equal(t, w.release(t), "us")
+		equal(t, w.release(t), "abroad")
 		w.with(func() { hasSearched = w.probes > 1 })
 		return hasSearched
 	})
-	w.with(func() { w.leaders["eu"] = "old:1" })
-	eventually(t, func() bool { return w.release(t) == "eu" })
+	w.with(func() { w.leaders["home"] = "old" })
+	eventually(t, func() bool { return w.release(t) == "home" })
 }

@@ -77,17 +77,26 @@ func marshal(v any, needsTextKeys bool) ([]byte, error) {
 	// encoding/json calls a MarshalJSON with a pointer receiver, as of big.Int, only through a pointer.
 	pointer := reflect.New(reflect.TypeOf(v))
 	pointer.Elem().Set(reflect.ValueOf(v))
+	// This comes first, because it refuses a cycle.
+	text, err := write(pointer.Interface())
+	if err != nil {
+		return nil, err
+	}
+	if !isPlain(pointer.Elem()) {
+		if err := checkValue(pointer.Elem(), needsTextKeys, 0); err != nil {
+			return nil, err
+		}
+	}
+	return text, nil
+}
+
+// write is json.Marshal without the escapes for HTML.
+func write(v any) ([]byte, error) {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
-	// This comes first, because it refuses a cycle.
-	if err := encoder.Encode(pointer.Interface()); err != nil {
-		return nil, err
-	}
-	if err := checkValue(pointer.Elem(), needsTextKeys, 0); err != nil {
-		return nil, err
-	}
-	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), nil
+	err := encoder.Encode(v)
+	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), err
 }
 
 var (
@@ -225,11 +234,17 @@ var escapes = regexp.MustCompile(`(?i)\\(?:ud[89ab]..\\ud[c-f]..|(ud[89a-f])|.)`
 
 // hasLongNumber reports whether a text has more digits in a row than every float64 holds.
 func hasLongNumber(text []byte) bool {
-	run := 0
-	for _, b := range text {
-		if b != '.' && (b < '0' || b > '9') {
-			run = 0
-		} else if run++; run > 15 {
+	isDigit := func(b byte) bool { return b == '.' || '0' <= b && b <= '9' }
+	// Such a run covers one of every 16 places.
+	for place := 15; place < len(text); place += 16 {
+		start, end := place, place
+		for end < len(text) && isDigit(text[end]) {
+			end++
+		}
+		for end > place && start > 0 && isDigit(text[start-1]) {
+			start--
+		}
+		if end-start > 15 {
 			return true
 		}
 	}
@@ -240,7 +255,7 @@ func unmarshal(text []byte, v any, isStrict bool) error {
 	if !utf8.Valid(text) {
 		return errNotUnicode
 	}
-	if bytes.Contains(text, []byte(`\u`)) {
+	if bytes.Contains(text, []byte(`\ud`)) || bytes.Contains(text, []byte(`\uD`)) {
 		for _, match := range escapes.FindAllSubmatchIndex(text, -1) {
 			if match[2] >= 0 {
 				return errNotUnicode
@@ -295,6 +310,9 @@ func member(object map[string]any, name string) (any, bool) {
 }
 
 func checkDigits(stored []byte, decoded any) error {
+	if again, err := write(decoded); err == nil && bytes.Equal(again, stored) {
+		return nil
+	}
 	if !sameNumbers(asWritten(stored, decoded)) {
 		return errors.New("a number does not fit a float: read it as an integer or a json.Number")
 	}

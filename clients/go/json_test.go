@@ -177,10 +177,10 @@ func TestJSONReadsOnlyWhatIsTheSameValue(t *testing.T) {
 
 func TestNoResultIsToldFromZero(t *testing.T) {
 	scope := newScope()
-	must(tenure.Once(ctx, client, scope, "null", returns[*int](nil)))
+	must(tenure.Once(ctx, client, scope, "nil", returns[*int](nil)))
 	must(tenure.Once(ctx, client, scope, "none", returns[any](nil)))
 	must(tenure.Once(ctx, client, scope, "zero", returns(0)))
-	for _, key := range []string{"null", "none", "zero"} {
+	for _, key := range []string{"nil", "none", "zero"} {
 		equal(t, must(tenure.Once(ctx, client, scope, key, returns(1))), tenure.Result[int]{Replayed: true, Empty: key != "zero"})
 	}
 }

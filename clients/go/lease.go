@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,10 @@ type Lease struct {
 	// inner counts the pending results of the calls that returned early within the action.
 	inner      tally.Tally
 	innerUntil atomic.Pointer[time.Time]
+	// wasAsked means that the action has read MayHaveRun or the grant.
+	wasAsked atomic.Bool
+	// metRetryable means that a call within the action was refused with a retryable error.
+	metRetryable atomic.Bool
 
 	mu sync.Mutex
 	// On [clock.Now]: until when the lease is certainly held, and when the next heartbeat is due.
@@ -96,8 +101,8 @@ func withHoldLimit(lease *Lease, err error) (*Lease, error) {
 // or held, f does not run, and the error matches [ErrAlreadyComplete] or [ErrInProgress]. If f
 // returns nil without calling [Lease.Complete], the record is deleted, so the next caller runs
 // again, except after [Lease.Keep], a receipt or a lost lease. [Lease.End] lists these rules, and
-// those for an error of f, which Hold returns. If f returns nil after the lease was lost, so does
-// Hold, unlike [Client.Lock].
+// those for an error of f, which Hold returns. If f returns nil without a stored result after the
+// lease was lost, Hold returns a [LeaseLostError].
 func (c *Client) Hold(ctx context.Context, scope, key string, f func(context.Context, *Lease) error, opts ...Option) error {
 	lease, err := c.Lease(ctx, scope, key, opts...)
 	if err != nil {
@@ -106,7 +111,20 @@ func (c *Client) Hold(ctx context.Context, scope, key string, f func(context.Con
 	if err := lease.run(func() error { return f(lease.ctx, lease) }); err != nil {
 		return err
 	}
-	lease.End(nil)
+	lost := lease.loss()
+	if lost = cmp.Or(lost, lease.end(nil)); lost != nil {
+		return lost
+	}
+	return nil
+}
+
+// loss returns how the lease was lost, or nil if it is held, or its holder has ended it.
+func (l *Lease) loss() *LeaseLostError {
+	l.mu.Lock()
+	defer l.unlock()
+	if over := l.look(); over != nil && !l.hasRun && !l.isOwnEnd(over) {
+		return over
+	}
 	return nil
 }
 
@@ -121,6 +139,7 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 		if _, isReplay := err.(*AlreadyCompleteError); isReplay {
 			c.observe(Event{Kind: EventReplayed, Scope: scope})
 		}
+		noteRetryable(ctx, err)
 		return nil, c.reportRefusal(records, err, o)
 	}
 	if len(grant.TookOver) > 0 {
@@ -178,8 +197,7 @@ func firstName(records *wire.Command) Name {
 	return Name(records.Names[0])
 }
 
-// Name returns the scope and key of the record, or of the first of several. It is the same for
-// every holder, so you can use it as the idempotency key for a service that the action calls.
+// Name returns the scope and key of the record, or of the first of several.
 func (l *Lease) Name() Name { return firstName(&l.records) }
 
 // Token returns the fencing token, which increases with each new holder. Pass it to the system that
@@ -188,13 +206,22 @@ func (l *Lease) Name() Name { return firstName(&l.records) }
 func (l *Lease) Token() uint64 { return l.grant.Token }
 
 // Grant returns the cluster's response that granted the lease. Unless the lease was resumed, the
-// response lists the previous holders that it took over from.
-func (l *Lease) Grant() Grant { return *l.grant }
+// response lists the previous holders that it took over from. A call counts as a call of
+// [Lease.MayHaveRun].
+func (l *Lease) Grant() Grant {
+	l.wasAsked.Store(true)
+	return *l.grant
+}
 
 // MayHaveRun reports whether an earlier attempt may have had the action's effect, for example
 // before a crash. If so, check for that effect before you repeat it. It is false if the earlier
 // attempt's record was released or has outlived its TTL.
-func (l *Lease) MayHaveRun() bool { return l.grant.MayHaveRun() }
+//
+// After this call, an error abandons the lease by default, so that the retry checks too.
+func (l *Lease) MayHaveRun() bool {
+	l.wasAsked.Store(true)
+	return l.grant.MayHaveRun()
+}
 
 // Context returns a child of the context that acquired the lease. It is cancelled when the lease is
 // lost, ends or is about to expire. Its [context.Cause] is then a [LeaseLostError]. An erase or an
@@ -285,6 +312,7 @@ func (l *Lease) Close() error {
 //	[ErrNotBegun]                                          Release; Abandon if MayHaveRun
 //	a cancellation or timeout, or the context has ended    Abandon
 //	any other, with [WithOnError]                          as given
+//	any other, after a call of [Lease.MayHaveRun]          Abandon
 //	any other                                              Release; Abandon if MayHaveRun or manual
 //
 // If a [Transaction] has found a receipt or may have committed one, the lease is abandoned instead
@@ -333,6 +361,7 @@ func (l *Lease) endNow(ctx context.Context, err error, isCut bool) *LeaseLostErr
 	ending := chooseEnding(facts{
 		grant: l.grant, err: err, isCut: isCut, isKept: over != nil && !isPastMaxHold || l.isKept,
 		isPastMaxHold: isPastMaxHold, onError: l.options.onError, hasReceipt: slices.ContainsFunc(l.steps, step.mayHaveReceipt), isLock: l.options.isLock,
+		wasAsked: l.wasAsked.Load(),
 	})
 	left := l.safeUntil - clock.Now()
 	if isPastMaxHold {

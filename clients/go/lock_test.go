@@ -44,7 +44,7 @@ func TestALockIsFreedHoweverItsFunctionEnds(t *testing.T) {
 	}
 }
 
-func TestALossIsAnErrorOfLockAndAWarningOfHold(t *testing.T) {
+func TestALossIsAnErrorOfLockAndOfHold(t *testing.T) {
 	t.Parallel()
 	cluster := tenuretest.Start(t, tenuretest.ManualClock())
 	var log strings.Builder
@@ -53,7 +53,7 @@ func TestALossIsAnErrorOfLockAndAWarningOfHold(t *testing.T) {
 		cluster.Advance(time.Minute)
 		return errOf(c.Acquire(ctx, "s", key))
 	}
-	is(t, c.Hold(ctx, "s", "hold", func(context.Context, *tenure.Lease) error { return steal("hold") }), nil)
+	is(t, c.Hold(ctx, "s", "hold", func(context.Context, *tenure.Lease) error { return steal("hold") }), tenure.ErrLeaseLost)
 	equal(t, strings.Count(log.String(), "a lease is lost"), 1)
 	is(t, c.Lock(ctx, "s", "lock", func(context.Context, *tenure.Lock) error { return steal("lock") }), tenure.ErrLeaseLost)
 }

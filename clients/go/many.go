@@ -14,6 +14,14 @@ import (
 // tell that the actions never began.
 const ahead = 512
 
+// errNotStarted is the error of an item after the one that has stopped its call.
+var errNotStarted error = notStarted{&InProgressError{}}
+
+type notStarted struct{ error }
+
+func (notStarted) Error() string   { return "tenure: not started, because an earlier item is not done" }
+func (e notStarted) Unwrap() error { return e.error }
+
 // A Status says what happened to one item of [OnceMany] or [OnceTogether].
 type Status string
 
@@ -26,8 +34,8 @@ const (
 	Replayed Status = "replayed"
 	// InProgress means that another caller holds the item's lease, or has an open transaction on
 	// its receipt, or that the item repeats the key of an earlier item whose result is not stored
-	// yet. Deliver the item again later. If [InProgressError.Expired] is set, an operator must
-	// resolve the lease first.
+	// yet, or that an earlier item has stopped a sequential [OnceMany]. Deliver the item again later.
+	// If [InProgressError.Expired] is set, an operator must resolve the lease first.
 	InProgress Status = "in_progress"
 	// Failed means that the item's action returned an error or never started, or that
 	// [Lease.ReceiptErr] prevented its completion.
@@ -65,9 +73,11 @@ func (all Outcomes[T]) Committable() int {
 // sequentially, in order. Duplicates get their stored result. It always returns one outcome per
 // item, and the error of the first item that is not done.
 //
-// Later items still run after an item fails or is held by another caller. To stop them after an
-// action fails, cancel ctx in that action. Leases are acquired ahead of the actions, so an item
-// fails without running if its lease is lost, or ctx has ended, before its turn.
+// No later action starts after an item fails or is held by another caller, so that a redelivery keeps
+// the order. The remaining new items are [InProgress]. A fingerprint mismatch, an invalid key or an
+// unrecorded result does not stop the call, and nothing does with [WithIndependent] or
+// [WithConcurrency]. Leases are acquired ahead of the actions, so an item fails without running if its
+// lease is lost, or ctx has ended, before its turn.
 //
 // The actions run on the caller's goroutine, and with [WithConcurrency] also on others. A panic in
 // any action stops the call, and is propagated to the caller.
@@ -78,7 +88,12 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 	go func() {
 		for _, e := range m.entries {
 			places <- struct{}{}
-			go m.acquire(ctx, e)
+			if m.isStoppedBefore(e) {
+				m.outcomes[e.index] = Outcome[T]{Status: InProgress, Err: errNotStarted}
+				close(e.acquired)
+			} else {
+				go m.acquire(ctx, e)
+			}
 		}
 	}()
 
@@ -97,9 +112,17 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 		end := func() {}
 		defer func() { finish(end) }()
 		if <-e.acquired; e.lease == nil {
+			if o := m.outcomes[e.index]; !o.Done && !errors.Is(o.Err, ErrFingerprintMismatch) && !errors.Is(o.Err, ErrInvalidArgument) {
+				m.stopAfter(e.index)
+			}
 			return
 		}
-		if err := e.lease.mayBegin(); err != nil {
+		err := e.lease.mayBegin()
+		if m.isStoppedBefore(e) && ctx.Err() == nil {
+			err = errNotStarted
+		}
+		if err != nil {
+			m.stopAfter(e.index)
 			end = func() { m.fail(e, err, ErrNotBegun) }
 			return
 		}
@@ -109,6 +132,9 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 		})
 		if err != nil {
 			m.outcomes[e.index] = e.failure(err)
+			if !errors.Is(e.lease.ReceiptErr(), ErrFingerprintMismatch) {
+				m.stopAfter(e.index)
+			}
 			return
 		}
 		// The next action may change what this one has returned, so it is encoded now.
@@ -224,7 +250,7 @@ type entry[T any] struct {
 
 // failure is the outcome of an entry whose lease ends without a result.
 func (e *entry[T]) failure(err error) Outcome[T] {
-	if errors.Is(err, ErrInProgress) && errors.Is(e.lease.ReceiptErr(), ErrInProgress) {
+	if err == errNotStarted || errors.Is(err, ErrInProgress) && errors.Is(e.lease.ReceiptErr(), ErrInProgress) {
 		return Outcome[T]{Status: InProgress, Err: err}
 	}
 	return Outcome[T]{Status: Failed, Err: err}
@@ -238,7 +264,18 @@ type many[T any] struct {
 	entries     []*entry[T]
 	outcomes    Outcomes[T]
 	twins       map[int]*entry[T] // for each later item with the key of an entry
+	keepsOrder  bool
+	last        atomic.Int64 // the index of the last item that may start
 }
+
+// stopAfter starts no later item, if the call keeps the order. Its callers never run concurrently then.
+func (m *many[T]) stopAfter(index int) {
+	if m.keepsOrder {
+		m.last.Store(min(m.last.Load(), int64(index)))
+	}
+}
+
+func (m *many[T]) isStoppedBefore(e *entry[T]) bool { return int64(e.index) > m.last.Load() }
 
 func plan[T, Item any, K Key](c *Client, scope string, items []Item, key func(Item) K, opts []Option) *many[T] {
 	m := &many[T]{client: c, scope: scope, outcomes: make(Outcomes[T], len(items)), twins: map[int]*entry[T]{}}
@@ -252,7 +289,8 @@ func plan[T, Item any, K Key](c *Client, scope string, items []Item, key func(It
 		}
 		return m
 	}
-	m.concurrency = common.concurrency
+	m.concurrency, m.keepsOrder = common.concurrency, common.concurrency == 1 && !common.isIndependent
+	m.last.Store(int64(len(items)))
 	firsts := make(map[string]*entry[T], len(items))
 	for i, item := range items {
 		text, o := KeyOf(key(item)), common
@@ -260,6 +298,9 @@ func plan[T, Item any, K Key](c *Client, scope string, items []Item, key func(It
 			hash, err := common.fingerprintOf(i)
 			if err != nil {
 				m.outcomes[i] = Outcome[T]{Status: Failed, Err: err}
+				if !errors.Is(err, ErrInvalidArgument) {
+					m.stopAfter(i)
+				}
 				continue
 			}
 			own := *common
@@ -303,6 +344,7 @@ func (m *many[T]) fail(e *entry[T], err, cause error) {
 // record encodes a value, and returns the function that stores it.
 func (m *many[T]) record(e *entry[T], value T) func() {
 	payload, err := encodeResult(e.lease, value)
+	value = asReplayed(e.options.codec, value)
 	return func() { m.store(e, value, payload, err) }
 }
 

@@ -26,6 +26,9 @@ type Result[T any] struct {
 // within the record's TTL takes over, and sees [Lease.MayHaveRun]. In a manual scope, both cases
 // wait for an operator.
 //
+// With the default codec, a map or slice of any is returned as duplicates get it: its numbers are
+// json.Number, and its structs are maps.
+//
 // If the action succeeds, its result is stored even if ctx has ended meanwhile. If storing the
 // result fails or times out, Once returns the value and a [NotRecordedError].
 func Once[T any, K Key](ctx context.Context, c *Client, scope string, key K, action func(context.Context, *Lease) (T, error), opts ...Option) (Result[T], error) {
@@ -52,6 +55,7 @@ func once[T any](ctx context.Context, c *Client, scope, key string, action func(
 		return Result[T]{}, err
 	}
 	payload, err := encodeResult(lease, value)
+	value = asReplayed(o.codec, value)
 	if o.returnsEarly && err == nil && lease.recordEarly(payload, nil) != nil {
 		return Result[T]{Value: value}, nil
 	}

@@ -25,6 +25,7 @@ type options struct {
 	stale, isStrict       bool
 	returnsEarly          bool
 	concurrency           int
+	isIndependent         bool
 	fingerprintOf         func(index int) (string, error)
 	step                  string
 	isolation             sql.IsolationLevel
@@ -94,10 +95,10 @@ func WithHolder(name string) Option { return func(o *options) { o.holder = name 
 func WithNotAfter(t ClusterTime) Option { return func(o *options) { o.notAfter = t } }
 
 // WithOnError sets whether the lease is released, abandoned or left to expire if the action returns
-// an error. By default it is released, or abandoned if an earlier attempt may have run or the scope
-// is manual. The option does not apply to a cancellation, a timeout, [ErrUnsure], [ErrNotBegun], a
-// lost or kept lease, [OnceTogether] or [Client.Lock]. A lease with a SQL receipt is abandoned
-// instead of released. [Lease.End] lists the rules.
+// an error. By default it is released, or abandoned if the action has called [Lease.MayHaveRun], an
+// earlier attempt may have run, or the scope is manual. The option does not apply to a cancellation,
+// a timeout, [ErrUnsure], [ErrNotBegun], a lost or kept lease, [OnceTogether] or [Client.Lock]. A lease
+// with a SQL receipt is abandoned instead of released. [Lease.End] lists the rules.
 func WithOnError(ending Ending) Option { return func(o *options) { o.onError = ending } }
 
 // WithCodec sets the codec that serializes this call's result, instead of [Config.Codec].
@@ -124,6 +125,10 @@ func WithStaleRead() Option { return func(o *options) { o.stale = true } }
 // WithConcurrency lets [OnceMany] run up to n actions concurrently. The default is 1, so that they
 // run in the order of the items.
 func WithConcurrency(n int) Option { return func(o *options) { o.concurrency = n } }
+
+// WithIndependent lets a sequential [OnceMany] continue after an item that fails or is held by another
+// caller. Use it only if the order of the items does not matter.
+func WithIndependent() Option { return func(o *options) { o.isIndependent = true } }
 
 // WithFingerprints sets a function that returns the hash of the item at each index, for [OnceMany]
 // and [OnceTogether]. An item fails if its key was completed with a different hash, or if the first

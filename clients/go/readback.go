@@ -37,6 +37,28 @@ func encodeResult[T any](lease *Lease, value T) (*Payload, error) {
 	return p, nil
 }
 
+// asReplayed returns a plain map or slice of any as a duplicate gets it, so that the first test shows
+// an int that comes back as a json.Number. It returns every other value unchanged.
+func asReplayed[T any](codec Codec, value T) T {
+	t := reflect.TypeOf(value)
+	if codec != nil && codec != JSON || t == nil || !isUntyped(t, 0) {
+		return value
+	}
+	back := reflect.New(t)
+	if p, err := encode(JSON, value); err != nil || p == nil || decode(JSON, p, back.Interface()) != nil {
+		return value
+	}
+	return back.Elem().Interface().(T)
+}
+
+// isUntyped reports whether t consists only of maps and slices that end in any, and have no JSON methods.
+func isUntyped(t reflect.Type, depth int) bool {
+	if t.Kind() != reflect.Map && t.Kind() != reflect.Slice || depth > maxDepth || marshalsItself(reflect.New(t)) {
+		return false
+	}
+	return t.Elem() == reflect.TypeFor[any]() || isUntyped(t.Elem(), depth+1)
+}
+
 // reportFlaw counts each result, and logs the first of each type.
 func (c *Client) reportFlaw(scope string, of reflect.Type, found *flaw, replay string) {
 	if _, isLogged := c.flawedTypes.LoadOrStore(of, nil); !isLogged {
@@ -52,13 +74,7 @@ func readBack[T any](codec Codec, p *Payload, value T) *flaw {
 		return nil
 	}
 	isJSON := codec == nil || codec == JSON
-	switch any((*T)(nil)).(type) {
-	case *string, *[]byte, *bool, *int, *int64, *struct{}:
-		if isJSON {
-			return nil
-		}
-	}
-	if p == nil {
+	if p == nil || isJSON && isPlain(reflect.ValueOf(&value).Elem()) {
 		return nil
 	}
 	if isJSON {

@@ -60,6 +60,20 @@ func (l *Lease) beginStep(name string) (step, error) {
 	return before, nil
 }
 
+// refusedStep is no valid name, so no later transaction clears its failure.
+const refusedStep = "\x00"
+
+// refuseStep keeps an action that ignores an invalid transaction from being completed without its writes.
+func (l *Lease) refuseStep(err error) error {
+	l.mu.Lock()
+	isRunning := !l.hasEnded && !l.isSealed
+	l.mu.Unlock()
+	if isRunning {
+		l.endStep(step{name: refusedStep, failure: err})
+	}
+	return err
+}
+
 func (l *Lease) endStep(s step) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -56,21 +56,21 @@ func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body
 	case lease == nil:
 		return none, invalid("lease", "must not be nil")
 	case len(lease.records.Names) > 1:
-		return none, invalid("lease", "it holds several records, and a receipt belongs to one")
+		return none, lease.refuseStep(invalid("lease", "it holds several records, and a receipt belongs to one"))
 	}
 	inherited := *lease.options
 	inherited.wait, inherited.step = claimWait, ""
 	o, err := inherited.with(opts)
 	if err != nil {
-		return none, err
+		return none, lease.refuseStep(err)
 	}
 	o.fingerprint = lease.options.fingerprint
 	t, err := newTransaction(db, lease.Name(), o)
 	if err != nil {
-		return none, err
+		return none, lease.refuseStep(err)
 	}
 	if t.step, err = lease.beginStep(t.claim.Step); err != nil {
-		return none, err
+		return none, lease.refuseStep(err)
 	}
 	defer func() { lease.endStep(t.step) }()
 	return commitOnce(ctx, t, db, body)
@@ -93,6 +93,8 @@ func TransactWithoutLease[T, Tx any, K Key](ctx context.Context, db Adapter[Tx],
 		return none, invalid("scope", "must be 1 to %d characters, not blank, without ':' or control characters", scopeCharacters)
 	case !input.IsKey(name.Key, keyCharacters):
 		return none, invalid("key", "must be 1 to %d characters, not blank, without control characters", keyCharacters)
+	case input.IsPlaceholderKey(name.Key):
+		return none, invalid("key", input.PlaceholderRule)
 	case o.fingerprint != nil && !fingerprintForm.MatchString(*o.fingerprint):
 		return none, invalid("fingerprint", "must be 16 to 128 hex digits")
 	}
@@ -153,7 +155,7 @@ func commitOnce[T, Tx any](ctx context.Context, t *transaction, db Adapter[Tx], 
 		if existing != nil {
 			err = t.replay(existing, &value)
 		} else if err = failure; err == nil {
-			err = t.conclude(commit)
+			value, err = asReplayed(t.options.codec, value), t.conclude(commit)
 		} else if !isBodysFailure && table.failure(err) != receipts.Conflict {
 			err = t.fail(err)
 		}

@@ -2,7 +2,8 @@
 // Redis. Start it with `scripts/bench --clients-of go`.
 //
 // Half of the messages are duplicates, and the action is empty. The runs are interleaved, and each
-// figure is the median of three, after one round that warms up.
+// figure is the median of three, after one round that warms up. A second table has results of every
+// size: see results.go.
 package main
 
 import (
@@ -12,6 +13,7 @@ import (
 	"fmt"
 	"log"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -93,30 +95,49 @@ func median(all []float64) float64 {
 
 func main() {
 	messages := flag.Int("messages", 20_000, "most messages in a round; a serial one has a twentieth")
+	only := flag.String("only", "", "throughput or results")
+	kinds := flag.String("kinds", "rows,text,bytes", "of results; or nested")
 	flag.Parse()
+	if !slices.Contains([]string{"", "throughput", "results"}, *only) {
+		log.Fatal("-only takes throughput or results")
+	}
 	if *messages < 400 {
 		log.Fatal("-messages must be at least 400")
 	}
-	if err := compare(*messages); err != nil {
+	if err := run(*messages, *only, strings.Split(*kinds, ",")); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func compare(messages int) error {
+func run(messages int, only string, kinds []string) error {
 	cluster, err := dev.StartProcesses(3)
 	if err != nil {
 		return err
 	}
 	defer cluster.Stop()
+	client, err := tenure.NewClient(tenure.Config{Endpoints: cluster.Endpoints(), IgnoreEnvironment: true})
+	if err != nil {
+		return err
+	}
+	if only != "results" {
+		if err := reportThroughput(client, messages); err != nil {
+			return err
+		}
+		fmt.Println()
+	}
+	if only == "throughput" {
+		return nil
+	}
+	leader := slices.IndexFunc(cluster.Nodes, func(node dev.Node) bool { return node.ID == cluster.Leader })
+	return reportResults(client, cluster.Nodes[leader].HTTP, kinds)
+}
+
+func reportThroughput(client *tenure.Client, messages int) error {
 	redis, err := startRedis()
 	if err != nil {
 		return err
 	}
 	defer redis.stop()
-	client, err := tenure.NewClient(tenure.Config{Endpoints: cluster.Endpoints(), IgnoreEnvironment: true})
-	if err != nil {
-		return err
-	}
 
 	once := func(key string, action func()) error {
 		_, err := tenure.Once(ctx, client, "bench", key, func(context.Context, *tenure.Lease) (struct{}, error) {

@@ -13,11 +13,11 @@ import (
 const acquireTries = 3
 
 // acquire returns the lease of a request, or the cluster's reason why it has none.
-func (m *Middleware) acquire(ctx context.Context, name tenure.Name, id identity) (*tenure.Lease, error) {
+func (m *Middleware) acquire(ctx context.Context, name tenure.Name, id identity, holder string) (*tenure.Lease, error) {
 	try := func(fingerprint string, wait time.Duration) (*tenure.Lease, error) {
 		return m.client.Lease(ctx, name.Scope, name.Key, tenure.WithFingerprint(fingerprint), tenure.WithoutResume(),
 			tenure.WithLease(m.options.Lease), tenure.WithTTL(m.options.TTL), tenure.WithWait(wait),
-			tenure.WithOnError(m.options.OnError))
+			tenure.WithOnError(m.options.OnError), tenure.WithHolder(holder))
 	}
 	for tries := 1; ; tries++ {
 		lease, err := try(id.fingerprint, m.options.Wait)

@@ -1,56 +1,53 @@
 package idempotency
 
 import (
-	"iter"
-	"runtime"
 	"strings"
+
+	"tenure/internal/adapter"
 )
 
 // Some middleware changes what a response means, and shows that through no interface. It is
-// recognized on the call stack, which is read only for the responses that are in doubt.
-
-// maxCallers is deeper than any usual chain of middleware.
-const maxCallers = 128
+// recognized on the call stack.
 
 // timeoutHandler is the method behind [net/http.TimeoutHandler].
 const timeoutHandler = "net/http.(*timeoutHandler).ServeHTTP"
 
-func callers() iter.Seq[runtime.Frame] {
-	counters := make([]uintptr, maxCallers)
-	frames := runtime.CallersFrames(counters[:runtime.Callers(2, counters)])
-	return func(yield func(runtime.Frame) bool) {
-		for {
-			if frame, more := frames.Next(); !yield(frame) || !more {
-				return
-			}
-		}
-	}
+// adapters are those of the frameworks that render a handler's error after their middleware has returned.
+var adapters = map[string]string{
+	"labstack/echo/v4": "tenureecho.Middleware", "labstack/echo/v5": "tenureecho5.Middleware", "gin-gonic/gin": "tenuregin.Middleware",
 }
 
-// The frameworks that render a handler's error after their middleware has returned.
-const echo, gin = "labstack/echo", "gin-gonic/gin"
-
-// enclosingFramework returns the framework of which the caller is a middleware, or "". net/http has
-// no way to ask whether a response can still follow.
-func enclosingFramework() string {
-	for frame := range callers() {
-		for _, framework := range []string{echo, gin} {
+// adapterForCaller returns the adapter of the framework of which the caller is a middleware, or "".
+// net/http has no way to ask whether a response can still follow.
+func adapterForCaller() string {
+	for frame := range adapter.Callers() {
+		for framework, name := range adapters {
 			switch {
-			case !strings.Contains(frame.File, framework):
+			case !strings.Contains(frame.File, framework+"@") && !strings.Contains(frame.File, framework+"/"):
 			// Behind echo.WrapHandler, gin.WrapH and gin.WrapF are plain handlers.
 			case strings.Contains(frame.Function, ".WrapH"), strings.Contains(frame.Function, ".WrapF"):
 				return ""
 			default:
-				return framework
+				return name
 			}
 		}
 	}
 	return ""
 }
 
+// isPanicking reports whether the caller runs in a deferred function during a panic.
+func isPanicking() bool {
+	for frame := range adapter.Callers() {
+		if frame.Function == "runtime.gopanic" {
+			return true
+		}
+	}
+	return false
+}
+
 // isBehindTimeoutHandler reports whether the caller runs on the goroutine of a TimeoutHandler.
 func isBehindTimeoutHandler() bool {
-	for frame := range callers() {
+	for frame := range adapter.Callers() {
 		if strings.HasPrefix(frame.Function, timeoutHandler) {
 			return true
 		}
@@ -62,7 +59,7 @@ func isBehindTimeoutHandler() bool {
 // runs. It passes a handler's 503 on without io.WriteString.
 func isTimeoutMessage() bool {
 	callee := ""
-	for frame := range callers() {
+	for frame := range adapter.Callers() {
 		if frame.Function == timeoutHandler {
 			return callee == "io.WriteString"
 		}

@@ -25,6 +25,7 @@ type message struct {
 	Bytes        []byte `json:"body_base64"`
 	Without      []string
 	Replayed     bool
+	Anonymous    bool
 	Problem      map[string]any
 }
 
@@ -43,10 +44,14 @@ func (m *message) request() *http.Request {
 		account = ""
 		must(0, json.Unmarshal(m.Account, &account))
 	}
+	if m.Anonymous {
+		account = idempotency.Anonymous
+	}
 	r.Header.Set("Account", account)
 	for _, field := range m.Headers {
 		r.Header.Add(field[0], field[1])
 	}
+	r.Host = cmp.Or(r.Header.Get("Host"), r.Host)
 	return r
 }
 
@@ -60,6 +65,9 @@ func (m *message) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 
 func (m *message) check(t *testing.T, got *httptest.ResponseRecorder) {
 	t.Helper()
+	for _, field := range m.Headers {
+		equal(t, slices.Contains(got.Header().Values(field[0]), field[1]), true)
+	}
 	if m.Problem != nil {
 		var problem map[string]any
 		must(0, json.Unmarshal(got.Body.Bytes(), &problem))
@@ -70,9 +78,6 @@ func (m *message) check(t *testing.T, got *httptest.ResponseRecorder) {
 		return
 	}
 	equal(t, []any{got.Code, got.Body.String(), got.Header().Get("Idempotent-Replayed") == "true"}, []any{m.Status, m.body(""), m.Replayed})
-	for _, field := range m.Headers {
-		equal(t, slices.Contains(got.Header().Values(field[0]), field[1]), true)
-	}
 	for _, name := range m.Without {
 		equal(t, got.Header().Get(name), "")
 	}
@@ -84,8 +89,11 @@ func TestTheCasesOfAllLanguages(t *testing.T) {
 			Name     string
 			Settings struct {
 				Strict, Optional bool
-				RequestLimit     int `json:"request_limit"`
-				ResponseLimit    int `json:"response_limit"`
+				RequestLimit     int      `json:"request_limit"`
+				ResponseLimit    int      `json:"response_limit"`
+				AllowAnonymous   bool     `json:"allow_anonymous"`
+				AnyHost          bool     `json:"any_host"`
+				UnstoredHeaders  []string `json:"unstored_headers"`
 			}
 			Steps []struct {
 				Request, Answer message
@@ -116,6 +124,7 @@ func TestTheCasesOfAllLanguages(t *testing.T) {
 		t.Run(c.Name, func(t *testing.T) {
 			s := c.Settings
 			options := idempotency.Options{Strict: s.Strict, Optional: s.Optional, RequestLimit: s.RequestLimit, ResponseLimit: s.ResponseLimit}
+			options.AllowAnonymous, options.AnyHost, options.UnstoredHeaders = s.AllowAnonymous, s.AnyHost, s.UnstoredHeaders
 			m := must(idempotency.New(client, tenure.KeyOf(i), account, options))
 			for _, step := range c.Steps {
 				step.Answer.check(t, serve(m, &step.Request, step.Handler))

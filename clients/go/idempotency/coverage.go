@@ -33,13 +33,3 @@ func compilePaths(patterns []string) (compiled []*regexp.Regexp, ok bool) {
 	}
 	return compiled, true
 }
-
-// warnOfAnonymous logs the first such request with a key: a misplaced authentication looks the same.
-func (m *Middleware) warnOfAnonymous(r *http.Request) {
-	if len(r.Header.Values(m.options.Header)) > 0 && !m.hasSeenAnonymous.Swap(true) {
-		path, _, _ := strings.Cut(targetOf(r), "?")
-		m.log().Warn("tenure: a request with a key has no principal, and runs unprotected under AllowAnonymous. "+
-			"If its route has a user, authenticate before the middleware. This is logged once",
-			"service", m.service, "method", r.Method, "path", path)
-	}
-}

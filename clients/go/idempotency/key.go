@@ -4,6 +4,8 @@ import (
 	"errors"
 	"regexp"
 	"strings"
+
+	"tenure/internal/input"
 )
 
 const defaultHeader = "Idempotency-Key"
@@ -46,6 +48,9 @@ func readKey(fields []string, isStrict bool) (string, error) {
 	}
 	if strings.TrimSpace(key) == "" {
 		return "", errors.New("it must not be blank")
+	}
+	if input.IsPlaceholderKey(key) {
+		return "", errors.New("it " + input.PlaceholderRule)
 	}
 	return key, nil
 }

@@ -29,6 +29,7 @@ import (
 	"tenure/internal/clock"
 	"tenure/internal/defaults"
 	"tenure/internal/input"
+	"tenure/internal/leases"
 	"tenure/internal/tally"
 	"tenure/internal/telemetry"
 	"tenure/internal/wire"
@@ -70,10 +71,13 @@ type Options struct {
 	// RunningLimit is the maximum number of deduplicated requests in progress, including those that
 	// wait for a lease. Further requests get 503. The default is 1024.
 	RunningLimit int
-	// UnstoredHeaders are not stored or replayed, in addition to per-message headers such as Date.
-	// If nil, the default is Set-Cookie, because a replay could restore a session that has ended.
-	// Any other value, even an empty slice, replaces that default.
+	// UnstoredHeaders are not stored or replayed, in addition to Set-Cookie and per-message headers
+	// such as Date.
 	UnstoredHeaders []string
+	// AnyHost replays a response under any host name. Set it if one site has several names, or a
+	// gateway sets Host per instance. By default a retry whose first X-Forwarded-Host, or else Host,
+	// has another name than the first request's gets 422.
+	AnyHost bool
 
 	// Fingerprint returns the data that identifies a request, instead of its method, path, query
 	// and body. The data is hashed, and a request whose hash differs from that of its key's stored
@@ -115,9 +119,10 @@ type Options struct {
 	// [tenure.WithReturnEarly].
 	ReturnEarly bool
 
-	// AllowAnonymous lets a request whose principal (user ID) is "" go to the handler without
-	// deduplication. The first such request that has a key is logged. By default a request without a
-	// principal gets 403, or 400 if it has no key.
+	// AllowAnonymous lets a request whose principal (user ID) is "" or [Anonymous] go to the handler
+	// without deduplication. If the principal is "" and the request has a key, it gets 401 if it has an
+	// Authorization header, and otherwise the first such request is logged. By default a request
+	// without a principal gets 403, or 400 if it has no key.
 	AllowAnonymous bool
 	// Exclude lists the paths that are never deduplicated, such as "/login" or "/auth/*". They go
 	// to the handler before the principal or the body is read. A pattern matches the whole path as
@@ -126,10 +131,9 @@ type Options struct {
 	Exclude []string
 
 	// OnError sets how the lease ends after a handler's error or panic, a 429, or a 5xx other than
-	// 504, as [tenure.WithOnError] does. By default the record is deleted, unless an earlier attempt
-	// may have run or the scope is manual. Set [tenure.Abandon] if a handler checks MayHaveRun before
-	// it repeats a side effect. [tenure.Release] lets a retry repeat a side effect even in a manual
-	// scope.
+	// 504, as [tenure.WithOnError] does. By default the record is deleted, unless the handler has
+	// called MayHaveRun, an earlier attempt may have run, or the scope is manual. [tenure.Release] lets
+	// a retry repeat a side effect even in a manual scope.
 	OnError tenure.Ending
 }
 
@@ -154,7 +158,6 @@ type Middleware struct {
 	options    Options
 	running    tally.Tally
 	isDraining atomic.Bool
-	hasWarned  atomic.Bool // of Wrap inside a framework
 	watching   tally.Tally // leases that outlive their requests: see silent.go and ReturnEarly
 	watched    sync.Map
 
@@ -167,7 +170,8 @@ type Middleware struct {
 //
 // principal returns the ID of the request's authenticated user or tenant, each of which has its own
 // keys. Never take that ID from an unverified header. A request for which it returns "" gets 403,
-// except with [Options.AllowAnonymous].
+// except with [Options.AllowAnonymous]. A placeholder for a missing ID, such as "0" or "<nil>", always
+// gets 403.
 func New(client *tenure.Client, service string, principal func(*http.Request) string, o Options) (*Middleware, error) {
 	o.Lease, o.TTL = cmp.Or(o.Lease, defaults.Lease), cmp.Or(o.TTL, 24*time.Hour)
 	o.RetryAfter, o.RunningLimit = cmp.Or(o.RetryAfter, time.Second), cmp.Or(o.RunningLimit, 1024)
@@ -175,9 +179,6 @@ func New(client *tenure.Client, service string, principal func(*http.Request) st
 	o.Header = cmp.Or(o.Header, defaultHeader)
 	if len(o.Methods) == 0 {
 		o.Methods = []string{http.MethodPost, http.MethodPatch}
-	}
-	if o.UnstoredHeaders == nil {
-		o.UnstoredHeaders = []string{"Set-Cookie"}
 	}
 	if o.Store == nil {
 		o.Store = (*Response).IsFinal
@@ -254,29 +255,26 @@ func LeaseFrom(ctx context.Context) *tenure.Lease {
 // its deadline, except with [Options.IgnoreDeadline], and behind an [http.TimeoutHandler], which
 // answers the client by itself.
 //
-// For echo and gin, use their adapters. As their middleware, Wrap does not store the errors that
-// they render. In gin it cannot see them, so it abandons the lease of any handler that writes
-// nothing. Under echo.WrapMiddleware, the retry after any error sees MayHaveRun, and a stream that
-// ends with an error is stored as if it were complete. If an echo handler writes nothing, Wrap
-// holds its lease until 2 s after the request's context has ended, in case echo still renders an
-// error. If echo does not, Wrap stores an empty 200 for retries. Nothing is stored if that context
-// ended before the handler returned.
+// As a middleware of echo or gin, Wrap could not see the errors that they render, so it responds to a
+// request with a key with 500. Use tenureecho or tenuregin. A plain handler behind echo.WrapHandler or
+// gin.WrapH may use Wrap.
 func (m *Middleware) Wrap(next http.Handler) http.Handler {
+	mux, _ := next.(*http.ServeMux)
 	serve := func(w http.ResponseWriter, r *http.Request) error {
 		next.ServeHTTP(w, r)
-		if rec, ok := w.(*recorder); !ok || rec.status != 0 {
-			return nil
-		}
-		switch enclosingFramework() {
-		case echo:
-			return errMayRender
-		case gin:
-			m.warnOfWrap()
-			return errUnfinished
-		}
 		return nil
 	}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { m.Serve(w, r, serve) })
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// An adapter of this middleware may have admitted the request already.
+		if len(r.Header.Values(m.options.Header)) > 0 && m.Covers(r) && r.Context().Value(wrapperKey{m}) == nil {
+			if remedy := adapterForCaller(); remedy != "" {
+				m.log().Error("tenure: Wrap cannot see what this framework renders: use "+remedy, "service", m.service)
+				m.refuse(w, problem("internal").with("the request was not processed: the service must use "+remedy+" in place of Wrap"))
+				return
+			}
+		}
+		m.dispatch(w, r, serve, mux)
+	})
 }
 
 // Serve handles one request, for an adapter to a framework whose handlers return errors. It replays
@@ -286,28 +284,39 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 // returns nor renders the error. The caller can render it afterwards, through w or the writer that
 // next got.
 func (m *Middleware) Serve(w http.ResponseWriter, r *http.Request, next func(http.ResponseWriter, *http.Request) error) {
-	if !m.Covers(r) {
-		next(w, r)
-	} else if hooks := telemetry.Of(m.client).Load(); hooks != nil {
-		m.serveWatched(w, r, next, hooks.Watch(r.Context(), "request", m.service))
-	} else if refusal := m.serve(w, r, next, nil); refusal != nil {
-		m.refuse(w, refusal)
-	}
+	m.dispatch(w, r, next, nil)
 }
 
-func (m *Middleware) serveWatched(w http.ResponseWriter, r *http.Request, next handler, watch telemetry.Watch) {
-	defer watch.End(nil)
-	if refusal := m.serve(w, r, next, watch); refusal != nil {
-		watch.Note(refusal.Code)
+// dispatch is Serve. mux is the router that next calls, or nil.
+func (m *Middleware) dispatch(w http.ResponseWriter, r *http.Request, next handler, mux *http.ServeMux) {
+	if !m.Covers(r) {
+		next(w, r)
+		return
+	}
+	route := routeOf(r, mux)
+	var watch telemetry.Watch
+	if hooks := telemetry.Of(m.client).Load(); hooks != nil {
+		watch = hooks.Watch(r.Context(), "request", m.service)
+		watch.Route(route)
+		defer watch.End(nil)
+	}
+	if refusal := m.serve(w, r, next, route, watch); refusal != nil {
+		if watch != nil {
+			watch.Note(refusal.Code)
+		}
 		m.refuse(w, refusal)
 	}
 }
 
 // serve answers a covered request, or returns the problem to answer with.
-func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler, watch telemetry.Watch) *Problem {
+func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler, route string, watch telemetry.Watch) *Problem {
 	principalOf := sync.OnceValue(func() string { return m.principal(r) })
-	if m.options.AllowAnonymous && principalOf() == "" {
-		m.warnOfAnonymous(r)
+	if m.options.AllowAnonymous && (principalOf() == "" || principalOf() == Anonymous) {
+		if principalOf() == "" {
+			if refusal := m.checkAnonymous(r); refusal != nil {
+				return refusal
+			}
+		}
 		next(w, r)
 		return nil
 	}
@@ -320,7 +329,7 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler,
 		return problem("key_malformed").with(err.Error())
 	}
 	principal := principalOf()
-	if principal == "" {
+	if principal == "" || principal == Anonymous || input.IsPlaceholderPrincipal(principal) {
 		return problem("no_principal")
 	}
 	name := m.Name(principal, key)
@@ -353,7 +362,7 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler,
 	if watch != nil {
 		ctx = watch.Wait(ctx, key)
 	}
-	lease, err := m.acquire(ctx, name, id)
+	lease, err := m.acquire(ctx, name, id, holderName(m.client.Holder(), route, r))
 	if !detach() && err == nil {
 		lease.End(tenure.ErrNotBegun)
 		err = r.Context().Err()
@@ -382,7 +391,7 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler,
 		defer stop()
 	}
 	if watch != nil {
-		held = watch.Act(held, lease.Grant().TookOver != nil)
+		held = watch.Act(held, leases.TookOver(lease))
 	}
 	inner := r.WithContext(held)
 	if inner.Body = http.NoBody; len(body) > 0 {
@@ -432,7 +441,7 @@ func (m *Middleware) answerWithout(w http.ResponseWriter, r *http.Request, id id
 	var busy *tenure.InProgressError
 	switch {
 	case errors.As(err, &done):
-		return replay(w, r, done.Payload)
+		return m.replay(w, r, done.Payload)
 	// The holder of a multipart request may have hashed its bytes, with another boundary.
 	case errors.As(err, &busy) && busy.FingerprintDiffers && !id.isMultipart, errors.Is(err, tenure.ErrFingerprintMismatch):
 		return problem("key_reused")

@@ -103,7 +103,7 @@ func TestEachWayToWriteAResponseIsAsWithoutTheMiddleware(t *testing.T) {
 		}, true},
 		"too late": {func(w http.ResponseWriter) {
 			w.WriteHeader(201)
-			w.WriteHeader(500)
+			w.WriteHeader(202)
 			w.Header().Set("Late", "1")
 		}, true},
 		"odd fields": {func(w http.ResponseWriter) {

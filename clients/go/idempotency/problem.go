@@ -29,6 +29,7 @@ type Problem struct {
 	Expired bool `json:"expired,omitempty"`
 
 	leaseLeft time.Duration
+	challenge string // for WWW-Authenticate
 }
 
 const (
@@ -48,6 +49,8 @@ var problems = map[string]Problem{
 		Detail: "send an Idempotency-Key that is new for each new request, and the same for its retries"},
 	"key_malformed": {Status: 400, Title: "Idempotency-Key is malformed"},
 	"body_broken":   {Status: 400, Title: "The request body is truncated", Detail: sendAgain, Retryable: true},
+	"unauthenticated": {Status: 401, Title: "The request's credentials name no principal",
+		Detail: "the request was not processed: authenticate again, and retry with the same key"},
 	"no_principal": {Status: 403, Title: "The request has no principal",
 		Detail: "keys are stored per principal, and this request has no principal"},
 	"coding_not_accepted": {Status: 406, Title: "The request already ran, and its response has another content coding"},
@@ -58,6 +61,8 @@ var problems = map[string]Problem{
 	"body_too_large": {Status: 413, Title: "The request's body is over the limit"},
 	"key_reused": {Status: 422, Title: "Idempotency-Key is already used",
 		Detail: "the key was used with a different method, path, query or body: use a new key for a new request"},
+	"ran_elsewhere": {Status: 422, Title: "The request already ran under another host name or path",
+		Detail: "the request is not run again: retry where it was first sent to get its response"},
 	"response_broken": {Status: 500, Title: "The response body is truncated",
 		Detail: "its transaction may not have committed: retry with the same key", Retryable: true, Outcome: "unknown"},
 	"record_unreadable": {Status: 500, Title: "The record holds no response",
@@ -90,6 +95,9 @@ func (m *Middleware) refuse(w http.ResponseWriter, p *Problem) {
 	if p.Status == http.StatusServiceUnavailable || p.Code == "in_progress" {
 		wait := min(cmp.Or(p.leaseLeft, m.options.RetryAfter), m.options.RetryAfter)
 		w.Header().Set("Retry-After", strconv.Itoa(int((wait+time.Second-1)/time.Second)))
+	}
+	if p.challenge != "" {
+		w.Header().Set("WWW-Authenticate", p.challenge)
 	}
 	w.WriteHeader(p.Status)
 	w.Write(body)

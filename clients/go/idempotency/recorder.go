@@ -25,6 +25,7 @@ type recorder struct {
 	lease   *tenure.Lease
 	watch   telemetry.Watch // nil unless the client is instrumented
 	limit   int
+	host    string
 	outer   http.Header // before the handler ran
 	header  http.Header // when the status was written
 	status  int
@@ -41,22 +42,12 @@ type recorder struct {
 	isImplicit     bool // the handler has written nothing, which means 200
 	isStillRunning bool // the response is that of a timeout, and the handler goes on
 	isCut          bool // a write was refused, because it would have been sent before the receipt has committed
-
-	// See silent.go.
-	isWatched       bool
-	beforeLateWrite func()
+	hidesError     bool // the status is a success, but the handler has failed
+	isWatched      bool // see silent.go
 }
 
 func newRecorder(request *http.Request, w http.ResponseWriter, limit int, lease *tenure.Lease) *recorder {
-	return &recorder{ResponseWriter: w, request: request.Context(), isHead: request.Method == http.MethodHead, lease: lease, limit: limit, outer: w.Header().Clone(), length: -1, flushed: -1}
-}
-
-// direct returns the writer for what is written after send.
-func (r *recorder) direct() http.ResponseWriter {
-	if r.isWatched {
-		r.beforeLateWrite()
-	}
-	return r.ResponseWriter
+	return &recorder{ResponseWriter: w, request: request.Context(), isHead: request.Method == http.MethodHead, lease: lease, host: hostOf(request), limit: limit, outer: w.Header().Clone(), length: -1, flushed: -1}
 }
 
 // Unwrap lets an [http.ResponseController] set deadlines.
@@ -65,18 +56,35 @@ func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 func (r *recorder) WriteHeader(status int) {
 	switch {
 	case r.status != 0:
+		r.noteLateError(status >= 400)
 	case r.isSent:
-		r.direct().WriteHeader(status)
+		r.ResponseWriter.WriteHeader(status)
 	case status < 100 || status > 999:
 		panic(fmt.Sprintf("invalid WriteHeader code %v", status))
 	case status < 200 && status != http.StatusSwitchingProtocols:
 		r.ResponseWriter.WriteHeader(status)
 	default:
 		r.status, r.header = status, r.Header().Clone()
+		// Inner middleware may render a panic as a success.
+		r.hidesError = status/100 == 2 && isPanicking()
 		if length, err := strconv.Atoi(r.header.Get("Content-Length")); err == nil && r.mayHaveBody() {
 			r.length = length
 		}
 	}
+}
+
+// noteLateError is for an error that is written after the status. It ends a body that may be partial.
+func (r *recorder) noteLateError(isError bool) {
+	r.hidesError = r.hidesError || isError && r.status/100 == 2 && !r.isWholeSuccess()
+}
+
+// hasHeaderOfError reports whether [http.Error] was called after the status. Writers around this one,
+// such as echo's, drop its second status.
+func (r *recorder) hasHeaderOfError() bool {
+	isOfError := func(header http.Header) bool {
+		return header.Get("X-Content-Type-Options") == "nosniff" && header.Get("Content-Type") == "text/plain; charset=utf-8"
+	}
+	return isOfError(r.Header()) && !isOfError(r.header)
 }
 
 func (r *recorder) mayHaveBody() bool {
@@ -84,8 +92,9 @@ func (r *recorder) mayHaveBody() bool {
 }
 
 func (r *recorder) Write(p []byte) (int, error) {
+	r.noteLateError(r.hasHeaderOfError())
 	if r.isSent {
-		n, err := r.direct().Write(p)
+		n, err := r.ResponseWriter.Write(p)
 		r.streamed, r.hasWriteFailed = r.streamed+n, r.hasWriteFailed || err != nil
 		return n, err
 	}
@@ -113,7 +122,7 @@ func (r *recorder) Write(p []byte) (int, error) {
 
 func (r *recorder) Flush() {
 	if r.isSent {
-		http.NewResponseController(r.direct()).Flush()
+		http.NewResponseController(r.ResponseWriter).Flush()
 	} else if r.WriteHeader(http.StatusOK); r.flushed < 0 {
 		r.flushed = len(r.body)
 	}
@@ -125,7 +134,7 @@ func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		r.notKept = bodyBroken
 		r.send()
 	}
-	conn, buffers, err := http.NewResponseController(r.direct()).Hijack()
+	conn, buffers, err := http.NewResponseController(r.ResponseWriter).Hijack()
 	if err == nil && !r.isSent {
 		r.WriteHeader(http.StatusOK)
 		r.notKept, r.isSent = bodyBroken, true

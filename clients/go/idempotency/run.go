@@ -7,7 +7,9 @@ import (
 	"runtime/debug"
 
 	"tenure"
+	"tenure/internal/adapter"
 	"tenure/internal/early"
+	"tenure/internal/leases"
 )
 
 // A handler returns an error if what it has written is not its whole response.
@@ -46,6 +48,10 @@ func (m *Middleware) run(rec *recorder, r *http.Request, lease *tenure.Lease, ne
 // conclude records the response, or ends the lease without it. Then it sends the response, or
 // returns the problem that replaces it.
 func (m *Middleware) conclude(ctx context.Context, rec *recorder, lease *tenure.Lease, failure error) *Problem {
+	silence, isSilent := failure.(*adapter.Silence)
+	if isSilent {
+		failure = nil
+	}
 	if rec.isStillRunning {
 		lease.End(tenure.ErrUnsure)
 		rec.send()
@@ -59,13 +65,15 @@ func (m *Middleware) conclude(ctx context.Context, rec *recorder, lease *tenure.
 	switch {
 	case ctx.Err() != nil && rec.mayHaveGivenUp(),
 		rec.isTruncated() && (rec.status != 0 || failure == nil),
-		// Outer middleware may drop the error of a request that is over, so silence proves nothing then.
-		failure == errMayRender && (rec.request.Err() != nil || rec.isTruncated()),
+		rec.hidesError, errors.Is(failure, adapter.ErrRendered),
 		context.Cause(ctx) == errDisconnected && !rec.isWholeSuccess():
 		lease.End(errors.Join(failure, errUnfinished))
-	case failure == errMayRender:
+	case isSilent:
 		rec.note("unknown")
-		m.watchSilence(rec, lease)
+		m.watchSilence(rec, lease, silence)
+	// A net/http handler renders the client's errors itself, and these statuses are its words for them.
+	case failure == nil && (rec.status == http.StatusConflict || rec.status == http.StatusLocked) && leases.MetRetryable(lease):
+		lease.End(errUnfinished)
 	case failure != nil && !rec.isWholeSuccess():
 		lease.End(rec.response().ending(failure))
 	default:
@@ -117,5 +125,5 @@ func (m *Middleware) payloadOf(rec *recorder) (payload *tenure.Payload) {
 	if m.options.Strip != nil {
 		m.options.Strip(response)
 	}
-	return store(rec.status, response.Header, response.Body, m.options.UnstoredHeaders)
+	return store(rec.status, response.Header, response.Body, m.options.UnstoredHeaders, rec.host)
 }

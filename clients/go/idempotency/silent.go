@@ -2,28 +2,26 @@ package idempotency
 
 import (
 	"context"
-	"fmt"
+	"net/http"
 	"sync"
 	"time"
 
 	"tenure"
+	"tenure/internal/adapter"
 	"tenure/internal/clock"
 	"tenure/internal/defaults"
 )
 
-// Under echo.WrapMiddleware, a handler that has written nothing has either answered 200 or returned
-// an error. echo renders an error through the recorder after the middleware has returned. So the lease
-// stays held until that happens, or until the request is over without it.
+// In echo and gin, a handler that has written nothing has either answered 200, or left its result or
+// error for outer middleware to render. So the lease stays held until that happens, or until the request
+// is over without it.
 
-// renderTime is how long after the end of its context a request may still get an error. A disconnect,
-// or a timeout middleware, ends the context before echo renders anything.
+// renderTime is how long after the end of its context a request may still get a response. A disconnect,
+// or a timeout middleware, ends the context before anything is rendered.
 const renderTime = 2 * time.Second
 
-// errMayRender is the result of such a handler.
-var errMayRender = fmt.Errorf("echo may still render an error: %w", context.Canceled)
-
 // watchSilence stores an empty 200, unless a response is rendered first. It takes the lease over.
-func (m *Middleware) watchSilence(rec *recorder, lease *tenure.Lease) {
+func (m *Middleware) watchSilence(rec *recorder, lease *tenure.Lease, silence *adapter.Silence) {
 	silent := *rec
 	silent.finish()
 	name, settled := lease.Name(), make(chan struct{})
@@ -31,22 +29,24 @@ func (m *Middleware) watchSilence(rec *recorder, lease *tenure.Lease) {
 	m.watching.Add()
 	watch, stop := context.WithTimeout(context.Background(), defaults.Lease)
 	var once sync.Once
-	settle := func(end func()) {
+	settle := func(status int, notKept string) {
 		once.Do(func() {
 			defer m.watching.Done()
 			stop()
-			end()
+			var payload *tenure.Payload
+			if silent.status, silent.notKept = status, notKept; status < 400 {
+				payload = m.payloadOf(&silent)
+			}
+			if payload != nil {
+				m.record(context.Background(), &silent, lease, payload)
+			}
+			lease.End(errUnfinished)
 			m.watched.CompareAndDelete(name, settled)
 			close(settled)
 		})
 	}
-	// Nothing marks the end of a late response, so it cannot be stored as a whole one.
-	abandon := func() { m.warnOfWrap(); lease.End(errUnfinished) }
-	rec.isWatched, rec.beforeLateWrite = true, func() { settle(abandon) }
-	// Outer middleware may put its own writer back. echo reports a write to that one, too.
-	if response, ok := rec.ResponseWriter.(interface{ Before(func()) }); ok {
-		response.Before(rec.beforeLateWrite)
-	}
+	// Nothing marks the end of a late response, so only the status of a success can be stored.
+	rec.isWatched, silence.OnRender = true, func(status int) { settle(status, bodyBroken) }
 	go func() {
 		if ended := rec.request.Done(); ended != nil {
 			select {
@@ -54,16 +54,12 @@ func (m *Middleware) watchSilence(rec *recorder, lease *tenure.Lease) {
 			case <-watch.Done():
 			}
 		}
-		if !clock.Sleep(watch, renderTime) {
-			settle(abandon)
-			return
+		if clock.Sleep(watch, renderTime) {
+			settle(http.StatusOK, "")
+		} else {
+			// Outer middleware is still running, and may yet render an error.
+			settle(http.StatusGatewayTimeout, "")
 		}
-		settle(func() {
-			if payload := m.payloadOf(&silent); payload != nil {
-				m.record(context.Background(), &silent, lease, payload)
-			}
-			lease.Close()
-		})
 	}()
 }
 
@@ -75,11 +71,5 @@ func (m *Middleware) awaitSilence(ctx context.Context, name tenure.Name) {
 		case <-ctx.Done():
 		case <-time.After(2 * renderTime):
 		}
-	}
-}
-
-func (m *Middleware) warnOfWrap() {
-	if !m.hasWarned.Swap(true) {
-		m.log().Warn("tenure: Wrap cannot store what echo or gin renders: use tenureecho or tenuregin", "service", m.service)
 	}
 }

@@ -34,6 +34,10 @@ var ofOneMessage = []string{
 	"proxy-connection", "content-length", "date",
 }
 
+// unreplayed are the fields that no handler can store, and no replay has. A cookie could restore a
+// session that has ended.
+var unreplayed = []string{"set-cookie", hostField, pathField}
+
 var (
 	fieldLine  = regexp.MustCompile("^([!#$%&'*+.^_`|~0-9a-z-]+): ([\t -~\u0080-\u00ff]*)\n$")
 	typeForm   = regexp.MustCompile(`^[ -~\t]{1,255}$`)
@@ -44,11 +48,11 @@ func mark(status int, why string) *tenure.Payload {
 	return &tenure.Payload{Attributes: map[string]string{"http-response": "1", "status": strconv.Itoa(status), "not-kept": why}}
 }
 
-func store(status int, header http.Header, body []byte, unstored []string) *tenure.Payload {
+func store(status int, header http.Header, body []byte, unstored []string, host string) *tenure.Payload {
 	if len(body) > defaults.PayloadBytes {
 		return mark(status, bodyTooLarge)
 	}
-	dropped := slices.Concat(ofOneMessage, unstored, listed(header["Connection"]), listed(header["Trailer"]))
+	dropped := slices.Concat(ofOneMessage, unreplayed, unstored, listed(header["Connection"]), listed(header["Trailer"]))
 	payload := &tenure.Payload{Body: body}
 	if types := header["Content-Type"]; len(types) == 1 && typeForm.MatchString(toText(types[0])) {
 		payload.Type, dropped = toText(types[0]), append(dropped, "content-type")
@@ -67,6 +71,9 @@ func store(status int, header http.Header, body []byte, unstored []string) *tenu
 	}
 	if fields.Len() > fieldsBytes {
 		return mark(status, fieldsTooLarge)
+	}
+	if host != "" {
+		fields.WriteString(hostField + ": " + host + "\n")
 	}
 	payload.Attributes = map[string]string{"http-response": "1", "status": strconv.Itoa(status), "fields": fields.String()}
 	return payload
@@ -130,18 +137,24 @@ func load(p *tenure.Payload) (*Response, *Problem) {
 }
 
 // replay sends a stored response.
-func replay(w http.ResponseWriter, r *http.Request, p *tenure.Payload) *Problem {
+func (m *Middleware) replay(w http.ResponseWriter, r *http.Request, p *tenure.Payload) *Problem {
 	response, refusal := load(p)
-	if refusal == nil {
-		refusal = recode(response, r.Header.Values("Accept-Encoding"))
-	}
 	if refusal != nil {
+		return refusal
+	}
+	if first, own := response.Header.Get(hostField), hostOf(r); !m.options.AnyHost && first != "" && own != "" && first != own {
+		return problem("ran_elsewhere")
+	}
+	for _, name := range unreplayed {
+		response.Header.Del(name)
+	}
+	if refusal := recode(response, r.Header.Values("Accept-Encoding")); refusal != nil {
 		return refusal
 	}
 	header := w.Header()
 	for name, values := range response.Header {
 		// A handler adds to these. Any other field of outer middleware it replaces.
-		if name == "Vary" || name == "Link" || name == "Set-Cookie" {
+		if name == "Vary" || name == "Link" {
 			values = slices.Concat(header[name], values)
 		}
 		header[name] = values

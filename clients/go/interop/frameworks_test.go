@@ -30,7 +30,7 @@ import (
 )
 
 // How the lease of a first request ends.
-const stored, released, abandoned = "stored", "released", "abandoned"
+const stored, notKept, released, abandoned = "stored", "not kept", "released", "abandoned"
 
 var errStock = errors.New("no stock")
 
@@ -62,7 +62,9 @@ func compare(t *testing.T, name, want string, build func(*idempotency.Middleware
 			got = released
 		case must(record, err).Complete:
 			got = stored
-			if replay := answer(build(covering("POST"))); replay != bare {
+			if replay := answer(build(covering("POST"))); strings.Contains(replay, "response_not_kept") {
+				got = notKept
+			} else if replay != bare {
 				t.Errorf("the replay is %s, want %s", replay, bare)
 			}
 		case record.LeaseLeft == 0:
@@ -76,22 +78,26 @@ func compare(t *testing.T, name, want string, build func(*idempotency.Middleware
 
 func TestEcho(t *testing.T) {
 	for name, test := range map[string]struct {
-		handle           echo.HandlerFunc
-		adapted, wrapped string
+		handle echo.HandlerFunc
+		want   string
 	}{
-		"no content":      {func(c echo.Context) error { return c.NoContent(204) }, stored, stored},
-		"silent":          {func(echo.Context) error { return nil }, stored, stored},
-		"declined":        {func(echo.Context) error { return echo.ErrPaymentRequired }, stored, abandoned},
-		"logged out":      {func(echo.Context) error { return echo.ErrUnauthorized }, released, abandoned},
-		"mapped outside":  {func(echo.Context) error { return errStock }, released, abandoned},
-		"gateway timeout": {func(echo.Context) error { return echo.ErrGatewayTimeout }, abandoned, abandoned},
-		"panic":           {func(echo.Context) error { panic("broken") }, released, released},
-		"unencodable":     {func(c echo.Context) error { return c.JSON(201, math.NaN()) }, abandoned, abandoned},
-		"broken stream":   {func(c echo.Context) error { return c.Stream(200, "text/plain", broken()) }, abandoned, ""},
+		"no content":      {func(c echo.Context) error { return c.NoContent(204) }, stored},
+		"silent":          {func(echo.Context) error { return nil }, stored},
+		"declined":        {func(echo.Context) error { return echo.ErrPaymentRequired }, stored},
+		"logged out":      {func(echo.Context) error { return echo.ErrUnauthorized }, released},
+		"mapped outside":  {func(echo.Context) error { return errStock }, released},
+		"gateway timeout": {func(echo.Context) error { return echo.ErrGatewayTimeout }, abandoned},
+		"panic":           {func(echo.Context) error { panic("broken") }, released},
+		"unencodable":     {func(c echo.Context) error { return c.JSON(201, math.NaN()) }, abandoned},
+		"broken stream":   {func(c echo.Context) error { return c.Stream(200, "text/plain", broken()) }, abandoned},
+		"late http.Error": {func(c echo.Context) error { c.String(200, "half"); http.Error(c.Response(), "no", 500); return nil }, abandoned},
+		"late JSON error": {func(c echo.Context) error { c.String(200, "half"); return c.JSON(500, "no") }, abandoned},
+		"retryable":       {func(echo.Context) error { return echo.NewHTTPError(409).SetInternal(tenure.ErrInProgress) }, abandoned},
+		"conflict":        {func(echo.Context) error { return echo.NewHTTPError(409).SetInternal(errStock) }, stored},
 		"timeout": {middleware.ContextTimeout(time.Millisecond)(func(c echo.Context) error {
 			<-c.Request().Context().Done()
 			return c.Request().Context().Err()
-		}), abandoned, abandoned},
+		}), abandoned},
 	} {
 		build := func(once echo.MiddlewareFunc) http.Handler {
 			e := echo.New()
@@ -113,10 +119,7 @@ func TestEcho(t *testing.T) {
 			e.POST("/payments", test.handle)
 			return e
 		}
-		compare(t, name, test.adapted, func(once *idempotency.Middleware) http.Handler { return build(tenureecho.Middleware(once)) })
-		if test.wrapped != "" {
-			compare(t, name+" in Wrap", test.wrapped, func(once *idempotency.Middleware) http.Handler { return build(echo.WrapMiddleware(once.Wrap)) })
-		}
+		compare(t, name, test.want, func(once *idempotency.Middleware) http.Handler { return build(tenureecho.Middleware(once)) })
 	}
 }
 
@@ -155,6 +158,11 @@ func TestGin(t *testing.T) {
 		"only an abort":    {func(c *gin.Context) { c.Abort() }, abandoned},
 		"unencodable":      {func(c *gin.Context) { c.JSON(201, math.NaN()) }, abandoned},
 		"broken stream":    {func(c *gin.Context) { c.DataFromReader(200, -1, "text/plain", broken(), nil) }, abandoned},
+		"late http.Error":  {func(c *gin.Context) { c.String(200, "half"); http.Error(c.Writer, "no", 500) }, abandoned},
+		"late JSON error":  {func(c *gin.Context) { c.String(200, "half"); c.JSON(400, "no") }, abandoned},
+		"retryable":        {func(c *gin.Context) { c.Error(tenure.ErrInProgress); c.JSON(409, "busy") }, abandoned},
+		"conflict":         {func(c *gin.Context) { c.Error(errStock); c.JSON(409, "sold") }, stored},
+		"silent":           {func(*gin.Context) {}, stored},
 		"no route":         {nil, abandoned},
 	} {
 		compare(t, name, test.want, func(once *idempotency.Middleware) http.Handler {
@@ -171,13 +179,6 @@ func TestGin(t *testing.T) {
 			return router
 		})
 	}
-	compare(t, "Wrap", abandoned, func(once *idempotency.Middleware) http.Handler {
-		router := gin.New()
-		router.POST("/payments", func(c *gin.Context) {
-			once.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { c.Next() })).ServeHTTP(c.Writer, c.Request)
-		}, func(c *gin.Context) { c.Status(503) })
-		return router
-	})
 }
 
 func TestAPlainHandlerInAFrameworkMayWriteNothing(t *testing.T) {
@@ -214,39 +215,6 @@ func postAndLeave(app http.Handler, leave *context.CancelFunc) {
 	request := httptest.NewRequestWithContext(ctx, "POST", "/payments", strings.NewReader(`{"cents":990}`))
 	request.Header.Set("Idempotency-Key", "k")
 	app.ServeHTTP(httptest.NewRecorder(), request)
-}
-
-func TestWrapInEchoObservesWhatIsRendered(t *testing.T) {
-	restoring := func(next echo.HandlerFunc) echo.HandlerFunc {
-		return func(c echo.Context) error { defer c.SetResponse(c.Response()); return next(c) }
-	}
-	for name, test := range map[string]struct {
-		outer echo.MiddlewareFunc
-		err   error
-		stays bool
-		runs  int
-	}{
-		"nil":                               {middleware.Recover(), nil, true, 1},
-		"silence after the client has left": {middleware.Recover(), nil, false, 2},
-		"an error after the context ended":  {middleware.ContextTimeout(time.Hour), errStock, true, 2},
-		"an error through the outer writer": {restoring, errStock, true, 2},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			e, runs := echo.New(), 0
-			var leave context.CancelFunc
-			e.POST("/payments", func(echo.Context) error {
-				if runs++; !test.stays {
-					leave()
-				}
-				return test.err
-			}, test.outer, echo.WrapMiddleware(newMiddleware(idempotency.Options{Wait: time.Minute}).Wrap))
-			postAndLeave(e, &leave)
-			leave()
-			equal(t, post(e, "k").Code == 200, test.err == nil)
-			equal(t, runs, test.runs)
-		})
-	}
 }
 
 func TestAGinStreamDoesNotSeeItsClientLeave(t *testing.T) {

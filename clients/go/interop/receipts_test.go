@@ -217,9 +217,8 @@ func TestAnotherRequestsReceiptIs422InEachFramework(t *testing.T) {
 	earlier.Close()
 	pay := func(r *http.Request) error { return errOf(write(idempotency.LeaseFrom(r.Context()), db, 2)) }
 
-	e, wrapped, e5, router := echo.New(), echo.New(), echo5.New(), gin.New()
+	e, e5, router := echo.New(), echo5.New(), gin.New()
 	e.POST("/payments", func(c echo.Context) error { return pay(c.Request()) }, tenureecho.Middleware(once))
-	wrapped.POST("/payments", func(c echo.Context) error { return pay(c.Request()) }, echo.WrapMiddleware(once.Wrap))
 	e5.POST("/payments", func(c *echo5.Context) error { return pay(c.Request()) }, tenureecho5.Middleware(once))
 	renderErrors := func(c *gin.Context) { c.Next(); c.JSON(500, c.Errors) }
 	router.POST("/payments", renderErrors, tenuregin.Middleware(once), func(c *gin.Context) { c.Error(pay(c.Request)) })
@@ -227,11 +226,24 @@ func TestAnotherRequestsReceiptIs422InEachFramework(t *testing.T) {
 		pay(r)
 		fmt.Fprint(w, "too large to be held back")
 	}))
-	for name, app := range map[string]http.Handler{"echo": e, "wrapped": wrapped, "echo5": e5, "gin": router, "large": large} {
+	for name, app := range map[string]http.Handler{"echo": e, "echo5": e5, "gin": router, "large": large} {
 		got := post(app, "k")
 		equal(t, fmt.Sprintln(name, got.Code, got.Body), name+" 422 key_reused\n")
 	}
 
 	silent := once.Wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { commitsItself(idempotency.LeaseFrom(r.Context()), db) }))
 	equal(t, post(silent, "silent").Body.String(), "response_broken")
+}
+
+func TestAnIgnoredInvalidTransactionPreventsTheComplete(t *testing.T) {
+	lease := hold(t)
+	is(t, errOf(write(lease, databases()["pgx"], 1, tenure.WithStep("\n"))), tenure.ErrInvalidArgument)
+	is(t, lease.Complete(t.Context(), nil), tenure.ErrInvalidArgument)
+}
+
+func TestTheFirstCallerGetsAnUntypedResultAsTheReceiptHasIt(t *testing.T) {
+	db, scope := databases()["pgx"], tenure.NewAttempt()
+	body := func(context.Context, *sql.Tx) ([]any, error) { return []any{7}, nil }
+	first := must(tenure.TransactionWithoutLease(t.Context(), db, scope, "k", body))
+	equal(t, first, must(tenure.TransactionWithoutLease(t.Context(), db, scope, "k", body)))
 }

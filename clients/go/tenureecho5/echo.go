@@ -10,6 +10,7 @@ import (
 
 	"tenure/idempotency"
 	"tenure/internal/adapter"
+	"tenure/internal/leases"
 	"tenure/internal/userid"
 )
 
@@ -36,7 +37,12 @@ func PrincipalFromKey(key string) func(*http.Request) string {
 //
 // If a handler returns an error with a 4xx status, the adapter renders it, and
 // [idempotency.Options.Store] decides whether it is stored. Any other error is not stored, and echo
-// renders it later. Outer middleware receives the error in both cases.
+// renders it later. Outer middleware receives the error in both cases. An error that wraps a retryable
+// error of the client, such as ErrInProgress, or that is rendered as a success, is never stored.
+//
+// If a handler writes nothing and returns nil, an empty 200 is stored 2 s after the request has ended.
+// If outer middleware renders a success first, retries get 409 response_not_kept. If it renders an
+// error, the retry sees MayHaveRun.
 func Middleware(once *idempotency.Middleware) echo.MiddlewareFunc {
 	return func(next echo.HandlerFunc) echo.HandlerFunc {
 		return func(c *echo.Context) (err error) {
@@ -48,7 +54,7 @@ func Middleware(once *idempotency.Middleware) echo.MiddlewareFunc {
 			// The writer may be that of outer middleware, which does not tell what it has sent.
 			outer, isErrorPending := echo.NewResponse(writer, c.Logger()), false
 			isAnonymous := false
-			once.Serve(outer, adapter.Attach(request, c), func(w http.ResponseWriter, r *http.Request) error {
+			once.Serve(outer, adapter.Attach(request, c, c.Path()), func(w http.ResponseWriter, r *http.Request) error {
 				if isAnonymous = idempotency.LeaseFrom(r.Context()) == nil; isAnonymous {
 					return nil
 				}
@@ -56,11 +62,14 @@ func Middleware(once *idempotency.Middleware) echo.MiddlewareFunc {
 				inner.Status = http.StatusOK
 				c.SetRequest(r)
 				c.SetResponse(inner)
-				if err = next(c); err == nil {
-					return nil
+				if err = next(c); err != nil {
+					isErrorPending = !inner.Committed
+					return render(c, inner, err)
 				}
-				isErrorPending = !inner.Committed
-				return render(c, inner, err)
+				if !inner.Committed {
+					return watch(outer)
+				}
+				return nil
 			})
 			switch {
 			case isAnonymous:
@@ -78,6 +87,17 @@ func Middleware(once *idempotency.Middleware) echo.MiddlewareFunc {
 	}
 }
 
+// watch reports what outer middleware renders after a silent handler.
+func watch(response *echo.Response) *adapter.Silence {
+	// Outer middleware may put its own writer back.
+	if root, err := echo.UnwrapResponse(response.ResponseWriter); err == nil {
+		response = root
+	}
+	silence := new(adapter.Silence)
+	response.Before(func() { silence.Render(response.Status) })
+	return silence
+}
+
 // render writes an error that is an answer, and returns any other.
 func render(c *echo.Context, response *echo.Response, err error) error {
 	var answer echo.HTTPStatusCoder
@@ -87,9 +107,12 @@ func render(c *echo.Context, response *echo.Response, err error) error {
 		}
 		if answer.StatusCode()/100 == 4 {
 			c.Echo().HTTPErrorHandler(c, err)
+			if response.Committed && response.Status/100 == 2 {
+				return errors.Join(err, adapter.ErrRendered)
+			}
 		}
 	}
-	if response.Committed && response.Status/100 == 4 {
+	if response.Committed && response.Status/100 == 4 && !leases.IsRetryable(err) {
 		return nil
 	}
 	// The handler had come as far as its answer, and that could not be encoded.

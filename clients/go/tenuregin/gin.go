@@ -8,11 +8,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"reflect"
+	"strings"
 
 	"github.com/gin-gonic/gin"
 
 	"tenure/idempotency"
 	"tenure/internal/adapter"
+	"tenure/internal/leases"
 	"tenure/internal/userid"
 )
 
@@ -46,7 +49,12 @@ func PrincipalFromKey(key string) func(*http.Request) string {
 // If a handler adds to [gin.Context.Errors] and writes no body, or aborts without a status, nothing
 // is stored: outer middleware may still render the error. A complete 2xx, such as a 204, is stored
 // despite an error, subject to the usual limits, such as [idempotency.Options.ResponseLimit] and
-// [idempotency.Options.Store].
+// [idempotency.Options.Store]. A success that inner middleware renders after a handler's error is not
+// stored, and neither is the response to a retryable error of the client, such as ErrInProgress.
+//
+// If a handler writes nothing and has no error, an empty 200 is stored 2 s after the request has ended.
+// If outer middleware renders a success first, retries get 409 response_not_kept. If it renders an
+// error, the retry sees MayHaveRun.
 //
 // A handler can pass its [gin.Context] wherever Tenure takes a context. That context is cancelled
 // on the loss of the lease only if you set the engine's ContextWithFallback.
@@ -56,12 +64,13 @@ func Middleware(once *idempotency.Middleware) gin.HandlerFunc {
 		if !once.Covers(request) {
 			return
 		}
-		attached := adapter.Attach(request, c)
+		attached := adapter.Attach(request, c, c.FullPath())
 		// ShouldBindBodyWith in outer middleware has consumed the body, and left it here.
 		if body, ok := c.Value(gin.BodyBytesKey).([]byte); ok {
 			attached.Body = io.NopCloser(bytes.NewReader(body))
 		}
 		var inner *writer
+		var silence *adapter.Silence
 		isAnonymous := false
 		defer func() {
 			if isAnonymous {
@@ -75,6 +84,8 @@ func Middleware(once *idempotency.Middleware) gin.HandlerFunc {
 				c.Writer = newWriter(request.Context(), adapter.Discard(outer), outer, outer.Size())
 			} else if inner.Written() {
 				outer.WriteHeaderNow()
+			} else if silence != nil {
+				c.Writer = watched{outer, silence}
 			}
 		}()
 		once.Serve(outer, attached, func(w http.ResponseWriter, r *http.Request) error {
@@ -84,16 +95,49 @@ func Middleware(once *idempotency.Middleware) gin.HandlerFunc {
 			inner = newWriter(r.Context(), w, outer, unwritten)
 			c.Request, c.Writer = r, inner
 			earlier := len(c.Errors)
+			isRendered := false
+			inner.onStatus = func(status int) {
+				isRendered = status/100 == 2 && len(c.Errors) > earlier && !isInHandler(c)
+			}
 			c.Next()
+			inner.onStatus = nil
 			if inner.status != 0 && !inner.Written() {
 				w.WriteHeader(inner.status)
 			}
 			if inner.watchesClient && inner.wanted.Err() != nil {
 				return errUnanswered
 			}
-			return failure(c, inner, c.Errors[min(earlier, len(c.Errors)):])
+			if isRendered {
+				return adapter.ErrRendered
+			}
+			err := failure(c, inner, c.Errors[min(earlier, len(c.Errors)):])
+			if err == nil && inner.status == 0 && !inner.Written() {
+				silence = new(adapter.Silence)
+				return silence
+			}
+			return err
 		})
 	}
+}
+
+// isInHandler reports whether the innermost handler that gin has reached is running. A handler that adds
+// an error and then responds has only logged it.
+func isInHandler(c *gin.Context) bool {
+	name, names := c.HandlerName(), c.HandlerNames()
+	// No method tells how far the chain has come.
+	if index := reflect.ValueOf(c).Elem().FieldByName("index"); index.CanInt() && index.Int() < int64(len(names)) {
+		name = names[index.Int()]
+	}
+	// A method value is named after its receiver's static type, which may be an interface.
+	if method, ok := strings.CutSuffix(name, "-fm"); ok {
+		name = method[strings.LastIndex(method, "."):]
+	}
+	for frame := range adapter.Callers() {
+		if strings.HasSuffix(frame.Function, name) {
+			return true
+		}
+	}
+	return false
 }
 
 // failure returns nil if what the handlers have written is their whole response.
@@ -104,7 +148,7 @@ func failure(c *gin.Context, w *writer, added []*gin.Error) (err error) {
 	// gin aborts when a renderer fails halfway.
 	isBroken := c.IsAborted() && w.Status() < 400
 	switch {
-	case err != nil && (w.size <= 0 || isBroken || w.Status() >= 500):
+	case err != nil && (w.size <= 0 || isBroken || w.Status() >= 500 || w.Status() >= 400 && leases.IsRetryable(err)):
 		return err
 	// Without a route, gin has set the status and writes the body later.
 	case w.status == 0 && (c.IsAborted() || w.Status() != http.StatusOK):

@@ -8,6 +8,8 @@ import (
 	"net/http"
 
 	"github.com/gin-gonic/gin"
+
+	"tenure/internal/adapter"
 )
 
 // unwritten is the size of a response whose header is not written yet.
@@ -24,6 +26,8 @@ type writer struct {
 	wanted        context.Context
 	unwant        context.CancelFunc
 	watchesClient bool // the handler may stop halfway when wanted ends, as Stream does
+	// onStatus, unless it is nil, is called whenever a handler sets the status.
+	onStatus func(status int)
 }
 
 func newWriter(ctx context.Context, w http.ResponseWriter, outer gin.ResponseWriter, size int) *writer {
@@ -38,8 +42,17 @@ func (w *writer) Pusher() http.Pusher         { return w.outer.Pusher() }
 func (w *writer) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (w *writer) WriteHeader(status int) {
-	if status > 0 && !w.Written() {
-		w.status = status
+	switch {
+	case status <= 0:
+	case w.Written():
+		// The middleware takes this for an error in the middle of the body.
+		if status >= 400 {
+			w.ResponseWriter.WriteHeader(status)
+		}
+	default:
+		if w.status = status; w.onStatus != nil {
+			w.onStatus(status)
+		}
 	}
 }
 
@@ -78,3 +91,25 @@ func (w *writer) CloseNotify() <-chan bool {
 	context.AfterFunc(w.wanted, func() { closed <- true })
 	return closed
 }
+
+// watched reports what outer middleware renders after a silent handler.
+type watched struct {
+	gin.ResponseWriter
+	silence *adapter.Silence
+}
+
+func (w watched) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w watched) WriteHeader(status int) {
+	if status > 0 {
+		w.silence.Render(status)
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w watched) Write(p []byte) (int, error) {
+	w.silence.Render(w.Status())
+	return w.ResponseWriter.Write(p)
+}
+
+func (w watched) WriteString(text string) (int, error) { return w.Write([]byte(text)) }

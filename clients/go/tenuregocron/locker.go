@@ -43,10 +43,10 @@ func WithLease(d time.Duration) Option {
 }
 
 // OnOutage sets a callback for runs that are skipped although no other instance is known to run
-// them: the cluster is unreachable or refuses the request, the record waits for an operator, or the
-// previous run was late ([ErrSkipped]). gocron treats these like any other skip. By default they
-// are logged with [slog.Error]. Without [WithPeriod], the callback is not called if the previous
-// run is still running.
+// them: the cluster is unreachable or refuses the request, the record waits for an operator, the
+// job has no name ([ErrUnnamed]), or the previous run was late ([ErrSkipped]). gocron treats these
+// like any other skip. By default they are logged with [slog.Error]. Without [WithPeriod], the
+// callback is not called if the previous run is still running.
 func OnOutage(report func(key string, err error)) Option {
 	return func(o *options) { o.onOutage = report }
 }
@@ -83,7 +83,8 @@ func (o *options) skip(ctx context.Context, key string, err error) error {
 }
 
 // A Locker is a [gocron.Locker] that gives each scheduled run of a job to one instance. The other
-// instances skip that run. A job's name is its key, so name each job with [gocron.WithName].
+// instances skip that run. A job's name is its key, so name each job with [gocron.WithName]. A job
+// without a name never runs: see [ErrUnnamed].
 type Locker struct {
 	client   *tenure.Client
 	scope    string
@@ -143,6 +144,10 @@ func NewLocker(client *tenure.Client, scope string, gap time.Duration, opts ...O
 // between starts that you pass to [NewLocker]. Lock then waits for that record to expire, for up to
 // one gap or the rest of the period, so that the run is not skipped on every instance.
 func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
+	if isUnnamed(job) {
+		l.options.onOutage(job, ErrUnnamed)
+		return nil, ErrUnnamed
+	}
 	tick := time.Now()
 	run := &lock{locker: l, job: ctx, nextTick: tick.Add(l.gap)}
 	deadline := run.nextTick

@@ -2,13 +2,16 @@ package tenuregocron
 
 import (
 	"context"
-	"log/slog"
+	"errors"
 
 	"github.com/go-co-op/gocron/v2"
 )
 
+// ErrUnlocked is the error of a [Locker.Task] that does not run, because its locker does not hold the job.
+var ErrUnlocked = errors.New("tenuregocron: a task has no lock: give the scheduler this locker, and the job this name")
+
 // Task returns a task that reports the result of run to the locker, which gocron does not do. job must
-// be the name in [gocron.WithName].
+// be the name in [gocron.WithName], or the task reports [ErrUnlocked] to [OnOutage] and does not run.
 //
 // If run returns nil, the run counts as finished, even during a shutdown, unless it called
 // [Locker.Interrupted]. After an error, such as ctx.Err() when StopJobs or Update has cancelled the
@@ -19,8 +22,8 @@ func (l *Locker) Task(job string, run func(ctx context.Context) error) gocron.Ta
 	return gocron.NewTask(func(ctx context.Context) error {
 		lease := l.Lease(job)
 		if lease == nil {
-			slog.Warn("tenuregocron: a task runs without its lock: give the scheduler this locker, and the job this name", "key", job)
-			return run(ctx)
+			l.options.onOutage(job, ErrUnlocked)
+			return ErrUnlocked
 		}
 		isFinished := false
 		defer func() { l.finished.LoadOrStore(lease, isFinished) }()

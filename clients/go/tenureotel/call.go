@@ -24,7 +24,7 @@ type callKey struct{}
 type call struct {
 	*instruments
 	ctx                          context.Context
-	name, outcome                string
+	name, route, outcome         string
 	labels                       []attribute.KeyValue
 	hasBegun, hasActed, tookOver bool
 	span, phase                  trace.Span
@@ -104,6 +104,8 @@ func (c *call) endPhase() {
 	c.harmless(func() { c.enter(trace.SpanContextFromContext(c.ctx)) })
 }
 
+func (c *call) Route(template string) { c.route = template }
+
 func (c *call) Wait(ctx context.Context, key string) context.Context {
 	ctx = c.beginPhase(ctx, "tenure.acquire", c.waits)
 	if c.includeKeys && c.span != nil {
@@ -130,6 +132,9 @@ func (c *call) End(err error) {
 	c.endPhase()
 	outcome := c.outcomeOf(err)
 	labels := append(slices.Clone(c.labels), attribute.String("tenure.outcome", outcome))
+	if c.route != "" {
+		labels = append(labels, attribute.String("route", c.route))
+	}
 	if c.tookOver {
 		labels = append(labels, attribute.Bool("tenure.took_over", true))
 	}

@@ -114,10 +114,12 @@ func TestOneTraceHasARequestItsWaitItsActionAndTheCommit(t *testing.T) {
 		w.WriteHeader(map[bool]int{true: 500, false: 201}[r.Header.Get("Idempotency-Key") == "bad"])
 	}))
 	ctx, server := s.tracer.Start(t.Context(), "POST")
+	mux := http.NewServeMux()
+	mux.Handle("POST /{cart}", handler)
 	post := func(key string) {
-		r := httptest.NewRequestWithContext(ctx, "POST", "/", nil)
+		r := httptest.NewRequestWithContext(ctx, "POST", "/secret", nil)
 		r.Header.Set("Idempotency-Key", key)
-		handler.ServeHTTP(httptest.NewRecorder(), r)
+		mux.ServeHTTP(httptest.NewRecorder(), r)
 	}
 	post("k")
 	id := func(name string) trace.SpanID { return s.spans(name)[0].SpanContext().SpanID() }
@@ -142,7 +144,9 @@ func TestOneTraceHasARequestItsWaitItsActionAndTheCommit(t *testing.T) {
 	for _, key := range []string{"k", "bad", "a b"} {
 		post(key)
 	}
-	s.expectCalls(t, map[string]int64{"request ran shop": 1, "request replayed shop": 1, "request failed shop": 1, "request key_malformed shop": 1})
+	s.expectCalls(t, map[string]int64{
+		"/{cart} request ran shop": 1, "/{cart} request replayed shop": 1, "/{cart} request failed shop": 1, "/{cart} request key_malformed shop": 1,
+	})
 }
 
 func one(context.Context, *tenure.Lease) (int, error) { return 1, nil }

@@ -11,9 +11,18 @@ import (
 
 type contextKey struct{}
 
-// Attach returns a request that carries the framework's context c, for [Principal].
-func Attach(r *http.Request, c any) *http.Request {
-	return r.WithContext(context.WithValue(r.Context(), contextKey{}, c))
+type routeKey struct{}
+
+// Attach returns a request that carries the framework's context c, for [Principal], and the template of
+// its route, for [Route].
+func Attach(r *http.Request, c any, route string) *http.Request {
+	return r.WithContext(context.WithValue(context.WithValue(r.Context(), contextKey{}, c), routeKey{}, route))
+}
+
+// Route returns the template of a request's route, if the request has come through an adapter.
+func Route(r *http.Request) (template string, ok bool) {
+	template, ok = r.Context().Value(routeKey{}).(string)
+	return template, ok
 }
 
 // Principal turns a function of the framework's context into one of the request. A request that has

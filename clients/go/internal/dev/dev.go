@@ -21,6 +21,8 @@ type Node struct {
 // A Cluster is a running `tenure dev`. It ends with this process at the latest.
 type Cluster struct {
 	Nodes []Node
+	// Leader is the ID of the first leader.
+	Leader int
 	// With --secure: the paths of the CA and of the admin's credential.
 	CA             string `json:"ca"`
 	CredentialFile string `json:"credential_file"`

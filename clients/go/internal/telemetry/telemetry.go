@@ -21,6 +21,8 @@ type Hooks struct {
 
 // A Watch follows one call.
 type Watch interface {
+	// Route sets the template of a request's route, or "".
+	Route(template string)
 	// Wait begins the acquire, and returns its context.
 	Wait(ctx context.Context, key string) context.Context
 	// Act begins the action, and returns its context.

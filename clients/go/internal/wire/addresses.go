@@ -25,7 +25,7 @@ func (c *Cluster) dial(ctx context.Context, node Address) (*conn, error) {
 	opened, err := c.dialAny(ctx, node)
 	// The calls may all have ended by now, and then none of them would leave the node.
 	if err != nil && ctx.Err() == nil {
-		c.route.leave(node, shunUnreachable)
+		c.route.leave(node)
 		c.home.leave(node)
 	}
 	return opened, err

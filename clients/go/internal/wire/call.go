@@ -35,8 +35,6 @@ const (
 	sharedBytes = 64 << 10
 	// pollMax is the longest pause of a call that waits without a connection.
 	pollMax = time.Second
-	// For how long a node is not taken as the leader after it has failed, or could not be reached.
-	shunFailed, shunUnreachable = time.Second, 10 * time.Second
 )
 
 // A Call is a command with all its retries.
@@ -137,8 +135,6 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 			// A refusal alone is no reason to leave it: a region that is cut off answers duplicates.
 			if r.node != d.visit.node {
 				c.home.stall(d.visit)
-			} else if r.answer.Outcome == "acquired" {
-				c.home.heardGrant(r)
 			}
 			c.heardTime(r.answer)
 			return Reply{r.answer, d.unsettled, r.sentAt, d.unsettledUntil}, nil
@@ -417,7 +413,7 @@ func (d *delivery) judge(t *ticket, r result) (pause time.Duration, isLast bool)
 		// An answer without an outcome comes from a gateway, which may have passed the request on.
 		d.unsettled = d.unsettled || !d.call.IsRead()
 	}
-	if code == "outcome_unknown" && t.to != (Address{}) && d.visit.hasLostLeader(r.leader) && !d.visit.wasRetried {
+	if code == "outcome_unknown" && t.to != (Address{}) && d.visit.hasLostLeader(r) && !d.visit.wasRetried {
 		d.visit.wasRetried = true
 		return 0, false
 	}
@@ -483,7 +479,7 @@ func (d *delivery) obstacle() string {
 
 func (d *delivery) retryElsewhere(node Address) time.Duration {
 	d.isRetry, d.hasLeft = true, true
-	d.route.leave(node, shunFailed)
+	d.route.leave(node)
 	if node == d.visit.node {
 		d.avoidUnheard(d.visit)
 	}

@@ -7,7 +7,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"io"
 	"net"
@@ -131,6 +130,7 @@ type result struct {
 	retryAfter time.Duration
 	region     string
 	leader     string
+	timedOut   bool // the node's own request timeout has caused an unknown outcome
 	// isOutdated means that the credential was refused, and its file has another one by now.
 	isOutdated bool
 
@@ -141,7 +141,7 @@ type result struct {
 
 // parse reads the body. One that is no JSON has no members.
 func (r *result) parse() {
-	if r.answer = new(Answer); json.Unmarshal(r.body, r.answer) != nil {
+	if r.answer = new(Answer); parseAnswer(r.body, r.answer) != nil {
 		r.answer = new(Answer)
 	}
 }
@@ -211,7 +211,7 @@ func (c *Cluster) read(node Address, response *http.Response) (result, error) {
 	if r.status == http.StatusUnauthorized && c.Credential != nil {
 		r.isOutdated = response.Request.Header.Get("Authorization") != bearer+c.Credential.Reload()
 	}
-	r.leader = response.Header.Get("X-Tenure-Leader")
+	r.leader, r.timedOut = response.Header.Get("X-Tenure-Leader"), response.Header.Get("X-Tenure-Timed-Out") == "true"
 	c.probes.noteLeader(node, r)
 	c.route.heard(node, r.leader)
 	return r, nil

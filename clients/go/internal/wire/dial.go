@@ -94,7 +94,7 @@ func (c *Cluster) connect(ctx context.Context, to peer) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn.SetDeadline(began.Add(c.DialTimeout * c.monitor.dialTimeouts()))
+	conn.SetDeadline(began.Add(c.DialTimeout))
 	if !to.TLS {
 		return conn, nil
 	}

@@ -19,24 +19,11 @@ const (
 	// lookupPause is the time without lookups after a node or a gateway has refused the route.
 	lookupPause       = time.Minute
 	singleConnections = 2
-	// localCommit is the time within which a commit cannot have crossed a WAN.
-	localCommit = 10 * time.Millisecond
 )
-
-// heardGrant learns from a grant of the home node how far away its commits are.
-func (h *home) heardGrant(r result) {
-	// A slow grant of the leader says nothing: the cause may be load.
-	if leads := r.answer.At != nil && r.answer.At.Via == "leader"; !leads || clock.Now()-r.sentAt < localCommit {
-		h.commitsLocally.Store(leads)
-	}
-}
 
 // needsLookup reports whether an acquire could be held up by first attempts. It may take a slot instead.
 func (d *delivery) needsLookup(isStalled bool) bool {
 	if !isStalled {
-		if d.home.commitsLocally.Load() {
-			return false
-		}
 		select {
 		case d.home.slots <- struct{}{}:
 			d.hasSlot = true

@@ -19,8 +19,6 @@ const (
 	relapse = 10 * time.Second
 	// searchGap is the maximum time after a search that has found nothing.
 	searchGap = 10 * time.Second
-	// ownTimeout is just under a node's default request timeout.
-	ownTimeout = 2900 * time.Millisecond
 	// An extend waits for the node for at most this part of its lease, the search included. The
 	// rest must last for a new connection to a far leader.
 	homePart = 5
@@ -30,13 +28,11 @@ const (
 // of a duplicate, and learns of a commit before the leader could tell it. So it gets the first send
 // of a call.
 type home struct {
-	cluster  *Cluster
-	searched chan struct{} // closed after the first search
-	once     sync.Once
-	slots    chan struct{} // one for each acquire that goes alone
-	// commitsLocally means that the node leads a nearby quorum, so that a lookup gains nothing.
-	commitsLocally atomic.Bool
-	nextLookup     atomic.Int64 // the earliest time for one, on the clock of leases
+	cluster    *Cluster
+	searched   chan struct{} // closed after the first search
+	once       sync.Once
+	slots      chan struct{} // one for each acquire that goes alone
+	nextLookup atomic.Int64  // the earliest time for a lookup, on the clock of leases
 
 	mu        sync.Mutex
 	node      Address
@@ -79,14 +75,14 @@ type visit struct {
 	wasRetried bool
 }
 
-// hasLostLeader reports whether an unknown outcome, whose response names this leader, means that the
-// node has given its leader up and holds a retry for the next one. After its own timeout it names the
-// same leader, or none if it is cut off, and a retry would take as long again.
-func (v visit) hasLostLeader(named string) bool {
-	if named == "" {
-		return v.cost < ownTimeout
+// hasLostLeader reports whether an unknown outcome means that the node has given its leader up, and
+// holds a retry for the next one. After its own timeout it names the same leader, or none if it is cut
+// off, and a retry would take as long again.
+func (v visit) hasLostLeader(r result) bool {
+	if r.leader == "" {
+		return !r.timedOut
 	}
-	return named != v.leader
+	return r.leader != v.leader
 }
 
 // find returns the node, or the zero Address. It waits only for the first search.
@@ -131,7 +127,6 @@ func (h *home) stall(v visit) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.node == v.node && h.leader == v.leader && !h.isStalled {
-		h.commitsLocally.Store(false)
 		h.isStalled = true
 		h.avoidance.leave(v.cost, time.Now())
 	}

@@ -101,13 +101,6 @@ func (m *monitor) plan(node Address, ips []string) ([]string, time.Duration) {
 	return m.rules.ordered(node, ips), m.rules.dialLimit(node)
 }
 
-// dialTimeouts returns how many dial timeouts the TLS handshake and the first response may take.
-func (m *monitor) dialTimeouts() time.Duration {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.rules.dialTimeouts(m.clock.read(clock.Now()))
-}
-
 func (m *monitor) demote(p peer) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

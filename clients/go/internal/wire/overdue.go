@@ -199,15 +199,6 @@ func (o *overdue) leads(p peer) bool {
 // dialLimit returns the time after which a dial is slow.
 func (o *overdue) dialLimit(node Address) time.Duration { return max(overdueMin, 2*o.setups[node]) }
 
-// dialTimeouts is more than 1 after a leader change, because the client may then need new connections,
-// and their nodes may be slow. A client with a region never leaves a slow dial, so it keeps the timeout.
-func (o *overdue) dialTimeouts(now time.Duration) time.Duration {
-	if o.changes > 0 && now-o.changedAt < time.Minute && !o.hasRegion {
-		return 4
-	}
-	return 1
-}
-
 // drops reports whether a request that leaves its connection is the first since a leader change. It
 // then closes the idle connections: behind a load balancer, any of them may lead to the old leader.
 func (o *overdue) drops() bool {

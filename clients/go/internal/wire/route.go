@@ -10,8 +10,9 @@ import (
 	"tenure/internal/input"
 )
 
-// The pause after a failed probe of the leader doubles between these.
-const probePauseMin, probePauseMax = 10 * time.Second, 2 * time.Minute
+// The limits of the time for which a node that has failed is not taken as the leader. It doubles with
+// each failed probe.
+const probePauseMin, probePauseMax = time.Second, 30 * time.Second
 
 // An Address is where a node listens.
 type Address struct {
@@ -113,10 +114,10 @@ func (r *route) probe(node Address) {
 }
 
 // leave goes on with another node, and for some time ignores those who name this one as the leader.
-func (r *route) leave(node Address, shun time.Duration) {
+func (r *route) leave(node Address) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if until := time.Now().Add(shun); until.After(r.shunned[node]) {
+	if until := time.Now().Add(probePauseMin); until.After(r.shunned[node]) {
 		r.shunned[node] = until
 	}
 	if r.leader == node {
@@ -131,7 +132,7 @@ func (r *route) leave(node Address, shun time.Duration) {
 
 // prefer leaves a silent node for an endpoint that has answered.
 func (r *route) prefer(endpoint, silent Address) {
-	r.leave(silent, shunFailed)
+	r.leave(silent)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, e := range r.endpoints {

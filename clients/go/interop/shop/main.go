@@ -60,7 +60,7 @@ func (s shop) serve(ctx context.Context, listener net.Listener) error {
 	defer client.Close()
 	once, err := idempotency.New(client, "shop", principalOf, idempotency.Options{
 		Optional:       true,                // today's clients send no key
-		AllowAnonymous: true,                // a request without a valid token gets the application's own 401
+		AllowAnonymous: true,                // public routes need no user
 		Exclude:        []string{"/auth/*"}, // routes that issue credentials
 	})
 	if err != nil {

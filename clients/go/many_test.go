@@ -1,0 +1,58 @@
+package tenure_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"tenure"
+	"tenure/tenuretest"
+)
+
+func TestOnceManyKeepsTheOrder(t *testing.T) {
+	client := tenuretest.Start(t).Client()
+	const ran, failed, busy = tenure.Ran, tenure.Failed, tenure.InProgress
+	for name, test := range map[string]struct {
+		first string
+		opts  []tenure.Option
+		want  []tenure.Status
+	}{
+		"a failure stops it":     {"fails", nil, []tenure.Status{failed, busy}},
+		"a held item stops it":   {"held", nil, []tenure.Status{busy, busy}},
+		"an invalid key passes":  {"undefined", nil, []tenure.Status{failed, ran}},
+		"a mismatch passes":      {"reused", []tenure.Option{tenure.WithFingerprint(strings.Repeat("a", 16))}, []tenure.Status{failed, ran}},
+		"independent items pass": {"fails", []tenure.Option{tenure.WithIndependent()}, []tenure.Status{failed, ran}},
+		"concurrent items pass":  {"fails", []tenure.Option{tenure.WithConcurrency(2)}, []tenure.Status{failed, ran}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			scope := newScope()
+			must(client.Acquire(t.Context(), scope, "held"))
+			must(tenure.Once(t.Context(), client, scope, "reused", returns(1), tenure.WithFingerprint(strings.Repeat("b", 16))))
+			outcomes, _ := tenure.OnceMany(t.Context(), client, scope, []string{test.first, "next"}, strings.Clone, failing, test.opts...)
+			equal(t, []tenure.Status{outcomes[0].Status, outcomes[1].Status}, test.want)
+			if test.want[1] == busy {
+				is(t, outcomes[1].Err, tenure.ErrInProgress)
+				is(t, errOf(client.Get(t.Context(), scope, "next")), tenure.ErrAbsent)
+			}
+		})
+	}
+}
+
+func TestAStoppedOnceManyReportsEveryItem(t *testing.T) {
+	keys := []string{"fails"}
+	for i := range 1500 {
+		keys = append(keys, tenure.KeyOf(i))
+	}
+	outcomes, _ := tenure.OnceMany(t.Context(), tenuretest.Start(t).Client(), newScope(), keys, strings.Clone, failing)
+	for _, o := range outcomes[1:] {
+		equal(t, o.Status, tenure.InProgress)
+	}
+}
+
+func failing(_ context.Context, key string, _ *tenure.Lease) (int, error) {
+	if key == "fails" {
+		return 0, errors.New("failed")
+	}
+	return 1, nil
+}
