@@ -70,7 +70,9 @@ public final class AsyncTenure {
                       value ->
                           lease
                               .save(codec, value, true)
-                              .thenApply(payload -> new Outcome<>(value, false))));
+                              .thenApply(
+                                  payload ->
+                                      new Outcome<>(codec.forFirstCaller(value, payload), false))));
         });
   }
 
@@ -112,7 +114,7 @@ public final class AsyncTenure {
   /**
    * Deduplicates a batch: runs an asynchronous action for each item whose key is neither completed
    * nor held by another caller, and stores each result. Items with the same key run once. The
-   * actions run one after another, and a failure affects only its own item. The future has one
+   * actions run one after another, and stop as in {@link Tenure#onceMany}. The future has one
    * outcome per item, in order.
    */
   public <I, T> CompletableFuture<Outcomes<T>> onceMany(
@@ -165,8 +167,8 @@ public final class AsyncTenure {
    * CompletionStage} completes. The stage's value is passed to the caller, and is not stored. If
    * the stage succeeds and the action has not called {@link Lease#complete}, the record is deleted,
    * so the key can be used again. After {@link Lease#keep}, a SQL receipt or a lost lease, the
-   * record stays instead. Losing the lease does not by itself fail the call: use {@link
-   * Lease#check}. The future fails with {@link InProgressException} or {@link
+   * record stays instead. If the lease was lost and not completed, the future fails with {@link
+   * LeaseLostException}. The future fails with {@link InProgressException} or {@link
    * AlreadyCompleteException} if the key is held or completed.
    */
   public <T> CompletableFuture<T> withLease(
@@ -179,7 +181,9 @@ public final class AsyncTenure {
           Lease lease = Claim.leaseOf(leased);
           return cluster.handOut(
               Perform.<T>async(lease, action, call)
-                  .thenCompose(value -> lease.finish(Cause.LEFT).thenApply(ended -> value)));
+                  .thenCompose(
+                      value ->
+                          lease.finish(Cause.LEFT).thenApply(ended -> lease.unlessLost(value))));
         });
   }
 
@@ -192,12 +196,16 @@ public final class AsyncTenure {
    * so watch {@link HeldLock#lost}. The future fails with {@link LeaseLostException} if the block
    * succeeded but the lock was lost, and with {@link InProgressException} after {@link
    * LockOptions#timeout}.
+   *
+   * @throws RefusedException inside a Spring transaction that is not read-only, because the lock
+   *     would be free before the commit
    */
   public <T> CompletableFuture<T> lock(
       Name name,
       LockOptions options,
       HeldLock.Call<? extends CompletionStage<T>, Exception> block) {
     requireNonNull(block, "block");
+    LockCall.checkOutsideTransaction();
     CallTracker tracker = cluster.track("lock", requireNonNull(name, "name").scope());
     HeldLock.Call<CompletionStage<T>, Exception> tracked =
         lock -> tracker.actionAsync(lock.lease(), () -> block.run(lock));

@@ -11,6 +11,7 @@ import java.util.Optional;
 public final class CallReport {
   private final String operation;
   private final String scope;
+  private final String route;
   private final String outcome;
   private final boolean tookOver;
   private final Duration waitDuration;
@@ -19,12 +20,14 @@ public final class CallReport {
   CallReport(
       String operation,
       String scope,
+      String route,
       String outcome,
       boolean tookOver,
       Duration waitDuration,
       Duration actionDuration) {
     this.operation = operation;
     this.scope = scope;
+    this.route = route;
     this.outcome = outcome;
     this.tookOver = tookOver;
     this.waitDuration = waitDuration;
@@ -44,6 +47,14 @@ public final class CallReport {
    */
   public String scope() {
     return scope;
+  }
+
+  /**
+   * Returns the template of a request's route, such as {@code /orders/{id}}. It is empty if the
+   * template is unknown, and for other calls.
+   */
+  public String route() {
+    return route;
   }
 
   /**

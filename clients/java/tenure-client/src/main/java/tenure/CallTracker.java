@@ -9,6 +9,7 @@ import java.util.concurrent.CompletionStage;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
+import tenure.internal.Enclosing;
 import tenure.internal.Time;
 
 /**
@@ -29,6 +30,7 @@ public final class CallTracker {
   /** Null until the action starts. */
   private volatile Lease lease;
 
+  private volatile String route = "";
   private volatile long startedAt;
   private volatile Duration actionDuration;
 
@@ -36,6 +38,14 @@ public final class CallTracker {
     this.listeners = listeners;
     this.operation = operation;
     this.scope = scope;
+  }
+
+  /**
+   * Notes the template of the measured request's route, such as {@code /orders/{id}}. It becomes a
+   * metric label, so it must not be the request's path.
+   */
+  public void route(String template) {
+    route = template;
   }
 
   /**
@@ -74,8 +84,9 @@ public final class CallTracker {
         new CallReport(
             operation,
             scope,
+            route,
             outcome,
-            held != null && held.tookOver().isPresent(),
+            held != null && held.isTakeover(),
             Duration.ofNanos((held == null ? Time.now() : startedAt) - calledAt),
             actionDuration));
   }
@@ -88,6 +99,9 @@ public final class CallTracker {
   public void endWithError(Throwable error) {
     Throwable cause = Futures.unwrap(error);
     Throwable seen = Futures.seen(cause instanceof NotRecordedException ? cause.getCause() : cause);
+    if (seen instanceof InProgressException) {
+      Enclosing.noteHeldKey();
+    }
     if (seen instanceof LeaseLostException) {
       end("lost");
     } else if (lease == null) {

@@ -7,7 +7,9 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import tenure.internal.Cancellation;
 import tenure.internal.Defaults;
+import tenure.internal.Enclosing;
 import tenure.internal.Limits;
+import tenure.internal.Placeholders;
 import tenure.internal.Time;
 
 /** An acquire for a holder that will act under the lease, from its start to its answer. */
@@ -31,6 +33,9 @@ final class Claim {
         Futures.attempt(
             () -> {
               cluster.checkOpen();
+              if (options.lock == null) {
+                Placeholders.checkKey(name.key());
+              }
               return attempt.start(
                   trace,
                   (same, limits) ->
@@ -47,12 +52,35 @@ final class Claim {
     attempt.leave(answer);
   }
 
+  /** As {@link #leave}, but the future tells when a lease that was granted has ended. */
+  CompletableFuture<Void> discard() {
+    if (!answer.isDone() && !options.wait.isZero()) {
+      leave();
+      return completedFuture(null);
+    }
+    return answer
+        .thenCompose(
+            leased ->
+                leased instanceof Lease lease
+                    ? lease.finish(Cause.NOT_BEGUN)
+                    : completedFuture(null))
+        .exceptionally(
+            error -> {
+              leave();
+              return null;
+            });
+  }
+
   boolean wasDenied() {
     return attempt.sends.wasDenied();
   }
 
   Leased await() {
-    return Futures.await(answer, true, this::leave);
+    Leased leased = Futures.await(answer, true, this::leave);
+    if (leased instanceof InProgress) {
+      Enclosing.noteHeldKey();
+    }
+    return leased;
   }
 
   /** The lease, or the exception that says why there is none. */

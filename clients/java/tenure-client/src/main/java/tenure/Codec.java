@@ -38,6 +38,16 @@ public interface Codec<T> {
   }
 
   /**
+   * Returns what the first caller gets after {@code value} was serialized to {@code stored}, which
+   * may be null or a placeholder. By default that is {@code value}. For a {@code Map} or {@code
+   * List} of {@code Object}, a JSON codec returns the decoded copy, so that the first caller sees
+   * the same types as a duplicate.
+   */
+  default T forFirstCaller(T value, Payload stored) {
+    return value;
+  }
+
+  /**
    * Returns a codec that stores results of {@code type} as JSON, which clients in other languages
    * can read. An object is stored as its fields, and Jackson's annotations apply. The codec throws
    * for NaN, a stream, an object without fields that is not a record, or a stored field that {@code

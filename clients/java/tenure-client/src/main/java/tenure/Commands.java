@@ -32,7 +32,7 @@ final class Commands {
   private static final long UNKNOWN = Long.MIN_VALUE;
 
   private final Wire wire;
-  private final String holder;
+  final String holder;
   private final Consumer<ResultWarning> warnings;
   private final EarlyResults early;
 
@@ -96,7 +96,7 @@ final class Commands {
     ObjectNode body =
         body(target, options)
             .put("attempt", Text.wellFormed("attempt", attempt.id))
-            .put("holder", lock == null || lock.holder == null ? holder : lock.holder)
+            .put("holder", options.holder == null ? holder : options.holder)
             .put("lease_ms", Time.millis(options.lease));
     if (options.fingerprint != null) {
       body.put("fingerprint", Text.wellFormed("fingerprint", options.fingerprint));

@@ -28,6 +28,9 @@ final class Holding {
   /** Done when the lease has ended, and no recording continues in the background. */
   final CompletableFuture<Void> settled = new CompletableFuture<>();
 
+  /** Whether the program has asked if an earlier attempt may have run. */
+  volatile boolean wasAsked;
+
   /** Null for a fallback. */
   private final Heartbeats beats;
 

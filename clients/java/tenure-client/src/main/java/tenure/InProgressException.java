@@ -11,6 +11,9 @@ import java.time.Duration;
 public final class InProgressException extends TenureException {
   private static final long serialVersionUID = 1;
 
+  private static final InProgress UNKNOWN_HOLDER =
+      new InProgress(Duration.ofSeconds(1), "", 0, false, false, 0, new At(0, 0, 0, ""));
+
   private final transient InProgress inProgress;
 
   /** Creates the exception from the cluster's response, which describes the current holder. */
@@ -25,14 +28,19 @@ public final class InProgressException extends TenureException {
 
   /** Another holder's SQL transaction is open. The database does not say whose, or for how long. */
   static InProgressException ofReceipt(Throwable cause) {
-    var held = new InProgress(Duration.ofSeconds(1), "", 0, false, false, 0, new At(0, 0, 0, ""));
     return new InProgressException(
-        held, "another transaction is writing this key's receipt", cause);
+        UNKNOWN_HOLDER, "another transaction is writing this key's receipt", cause);
+  }
+
+  static InProgressException ofEarlierItem() {
+    return new InProgressException(
+        UNKNOWN_HOLDER, "the item was not started, because an earlier item is not done", null);
   }
 
   /**
    * Returns who holds the key's lease, and the time until that lease expires. If a SQL receipt was
-   * locked, the holder is unknown: its name is empty, its token is 0, and the time is 1 second.
+   * locked, or an earlier item of a batch is not done, the holder is unknown: its name is empty,
+   * its token is 0, and the time is 1 second.
    */
   public InProgress inProgress() {
     return inProgress;

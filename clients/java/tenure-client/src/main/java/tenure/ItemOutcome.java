@@ -29,7 +29,8 @@ public record ItemOutcome<T>(Status status, T value, Optional<Throwable> error) 
     REPLAYED,
     /**
      * Another caller holds the item's key, so its action did not run here; or holds its SQL
-     * receipt, so the body of its transaction did not run. Retry the item later.
+     * receipt, so the body of its transaction did not run; or an earlier item is not done, so this
+     * one was not started. Retry the item later.
      */
     IN_PROGRESS,
     /** The item's action threw an exception, or could not start. The outcome's error says why. */

@@ -6,11 +6,15 @@ import com.fasterxml.jackson.annotation.JsonAutoDetect.Visibility;
 import com.fasterxml.jackson.annotation.JsonFormat;
 import java.lang.reflect.Type;
 import java.math.BigDecimal;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Enumeration;
+import java.util.HashMap;
 import java.util.Iterator;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import tools.jackson.core.JsonGenerator;
@@ -47,12 +51,19 @@ final class JsonCodec<T> implements Codec<T> {
 
   static final JsonMapper RESULTS = strict().addModule(SqlTimestamps.module()).build();
 
+  private static final Set<Class<?>> PLAIN_CONTAINERS =
+      Set.of(Map.class, HashMap.class, LinkedHashMap.class, List.class, ArrayList.class);
+
   private final ObjectMapper mapper;
   private final JavaType type;
+
+  /** Null with the application's own mapper, which may do anything. */
+  private final PlainForm form;
 
   JsonCodec(Type type, ObjectMapper mapper) {
     this.mapper = requireNonNull(mapper, "mapper");
     this.type = mapper.constructType(type == void.class ? Void.class : type);
+    this.form = mapper == RESULTS ? PlainForm.of(this.type) : null;
   }
 
   @Override
@@ -62,13 +73,14 @@ final class JsonCodec<T> implements Codec<T> {
 
   @Override
   public Payload encodeChecked(T value) {
-    if (value == null
-        || (mapper == RESULTS && ReadBack.isScalar(value) && type.hasRawClass(value.getClass()))) {
-      return encode(value);
+    if (value == null) {
+      return null;
     }
     ObjectWriter writer = writerFor(value);
     byte[] json = writer.writeValueAsBytes(value);
-    ReadBack.check(writer, value, json, ReadBackException.decode(() -> read(json)));
+    if (form == null || !form.readsBack(value)) {
+      ReadBack.check(writer, value, json, ReadBackException.decode(() -> read(json)));
+    }
     return payloadOf(json);
   }
 
@@ -94,6 +106,21 @@ final class JsonCodec<T> implements Codec<T> {
   @Override
   public T decode(Payload payload) {
     return read(payload.body());
+  }
+
+  @Override
+  public T forFirstCaller(T value, Payload stored) {
+    try {
+      return stored == null || stored.isMark() || !isUntyped(type) ? value : decode(stored);
+    } catch (RuntimeException undecodable) {
+      // The action has had its effect, and the round-trip check has reported this.
+      return value;
+    }
+  }
+
+  private static boolean isUntyped(JavaType type) {
+    return PLAIN_CONTAINERS.contains(type.getRawClass())
+        && (type.getContentType().isJavaLangObject() || isUntyped(type.getContentType()));
   }
 
   private T read(byte[] json) {

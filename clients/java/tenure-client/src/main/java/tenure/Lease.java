@@ -9,6 +9,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import javax.sql.DataSource;
+import tenure.internal.Text;
 
 /**
  * This process's exclusive, time-limited right to run the action of one key. The client renews the
@@ -87,20 +88,43 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
+   * Returns an idempotency key for another service, such as a payment provider: a UUID that is
+   * derived from the scope and the key. Every holder of the key gets the same UUID, in every
+   * language.
+   */
+  public String idempotencyKey() {
+    return idempotencyKey("");
+  }
+
+  /**
+   * Returns a separate {@linkplain #idempotencyKey() idempotency key} for each {@code step}, for an
+   * action that makes several calls.
+   */
+  public String idempotencyKey(String step) {
+    return IdempotencyKeys.derive(name(), Text.wellFormed("step", step));
+  }
+
+  /**
    * Returns the fencing token, a number that is larger for each later holder of this key. Send it
    * with your writes, so that the receiver can reject those of an earlier holder. A {@linkplain
    * #isFallback fallback lease} has no token, and throws {@link UnavailableException}.
    */
   public long token() {
-    return acquired().token();
+    return grant().token();
   }
 
   /**
    * Returns the cluster's response that granted this lease, with its fencing token, attempt ID and
    * original expiry time. A {@linkplain #isFallback fallback lease} throws {@link
-   * UnavailableException}.
+   * UnavailableException}. The response tells of earlier runs, so this counts as a call of {@link
+   * #mayHaveRun}.
    */
   public Acquired acquired() {
+    holding.wasAsked = true;
+    return grant();
+  }
+
+  private Acquired grant() {
     if (isFallback()) {
       throw noGrant();
     }
@@ -110,10 +134,16 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Returns the key's previous holder if this lease was taken over from a holder that did not
    * finish, for example because it crashed. The value is empty for a resumed lease, as after a
-   * retried request, so use {@link #mayHaveRun} to check for an earlier run.
+   * retried request, so use {@link #mayHaveRun} to check for an earlier run. This counts as a call
+   * of that method.
    */
   public Optional<TookOver> tookOver() {
-    return isFallback() ? Optional.empty() : holding.grant.tookOver();
+    holding.wasAsked = true;
+    return isTakeover() ? holding.grant.tookOver() : Optional.empty();
+  }
+
+  boolean isTakeover() {
+    return !isFallback() && holding.grant.tookOver().isPresent();
   }
 
   /**
@@ -122,10 +152,13 @@ public final class Lease implements Leased, AutoCloseable {
    *
    * <p>The value is true after a takeover from a holder that did not finish, if this attempt ID
    * held the lease before, and in a fallback without the cluster. It is false if the earlier
-   * attempt left no record: it was released, as by default after an ordinary exception, has
-   * outlived its TTL, or ran as a fallback.
+   * attempt left no record: it was released, has outlived its TTL, or ran as a fallback.
+   *
+   * <p>After you call this method, an exception abandons the lease instead of releasing it, so that
+   * the retry sees true. {@link Options#onError} overrides that.
    */
   public boolean mayHaveRun() {
+    holding.wasAsked = true;
     return isFallback() || holding.grant.mayHaveRun();
   }
 
@@ -440,7 +473,9 @@ public final class Lease implements Leased, AutoCloseable {
   public String toString() {
     return "Lease[scope="
         + name().scope()
-        + (isFallback() ? ", fallback" : ", token=" + token())
+        + (isFallback()
+            ? ", fallback"
+            : ", token=" + token() + ", mayHaveRun=" + holding.grant.mayHaveRun())
         + "]";
   }
 
@@ -474,6 +509,14 @@ public final class Lease implements Leased, AutoCloseable {
   /** Null unless the lease has ended without a result, and was lost by then. */
   LeaseLostException lossAtEnd() {
     return end.lossAtEnd();
+  }
+
+  /** Returns a block's value after the lease has ended, unless the lease was lost by then. */
+  <T> T unlessLost(T value) {
+    if (lossAtEnd() != null) {
+      throw lossAtEnd().copy();
+    }
+    return value;
   }
 
   /** {@code thread} runs the action, or is null for one that returns a future. */

@@ -116,7 +116,12 @@ final class LeaseEnd {
     }
     var end =
         new LeaseState.End(
-            cause, holding.grant, options, holding.steps.isUsed(), holding.left() > 0);
+            cause,
+            holding.grant,
+            options,
+            holding.steps.isUsed(),
+            holding.wasAsked,
+            holding.left() > 0);
     LeaseState state;
     Recording open;
     synchronized (holding) {

@@ -135,8 +135,7 @@ final class LeaseResult {
 
   private <T> CompletableFuture<Payload> save(
       Codec<T> codec, T value, boolean mayShrink, boolean mayReturnEarly) {
-    // A program's own codec may wait for such a value, or collect it.
-    Cause unfinished = codec instanceof JsonCodec ? Results.unfinished(value) : null;
+    Cause unfinished = Results.unfinished(codec, value);
     if (unfinished != null) {
       return end.finish(unfinished).thenCompose(ended -> failedFuture(Results.notAResult()));
     }

@@ -57,9 +57,16 @@ record LeaseState(Phase phase, Loss loss, Ending ending) {
    * The action is over.
    *
    * @param hasReceipt whether a receipt exists, or may
+   * @param wasAsked whether the action checks for an earlier run, which a release would hide
    * @param hasTimeLeft whether the last heartbeat still protects the lease
    */
-  record End(Cause cause, Acquired grant, Options options, boolean hasReceipt, boolean hasTimeLeft)
+  record End(
+      Cause cause,
+      Acquired grant,
+      Options options,
+      boolean hasReceipt,
+      boolean wasAsked,
+      boolean hasTimeLeft)
       implements Event {}
 
   LeaseState next(Event event) {
@@ -120,7 +127,10 @@ record LeaseState(Phase phase, Loss loss, Ending ending) {
           case CUT_OFF -> Ending.ABANDON;
           case FAILED ->
               Objects.requireNonNullElse(
-                  onError, grant.mayHaveRun() || grant.manual() ? Ending.ABANDON : Ending.RELEASE);
+                  onError,
+                  grant.mayHaveRun() || grant.manual() || end.wasAsked
+                      ? Ending.ABANDON
+                      : Ending.RELEASE);
           case NOT_BEGUN -> grant.mayHaveRun() ? Ending.ABANDON : Ending.RELEASE;
         };
     return chosen == Ending.RELEASE && end.hasReceipt ? Ending.ABANDON : chosen;

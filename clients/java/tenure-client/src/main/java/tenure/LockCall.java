@@ -42,6 +42,9 @@ final class LockCall {
     cluster.locks.add(this);
     ended.thenRun(() -> cluster.locks.remove(this));
     granted.thenCompose(Lease::whenSettled).whenComplete((done, error) -> ended.complete(null));
+    if (options.waitsForever()) {
+      avoidWaitingForOwnProcess(Optional.empty());
+    }
     if (cluster.isClosed()) {
       cancel(new IllegalStateException("the client is closed"));
     }
@@ -97,13 +100,20 @@ final class LockCall {
   }
 
   private <T, X extends Throwable> T run(HeldLock.Call<T, X> block) throws X {
-    Optional<OpenTransaction> transaction =
-        TransactionProvider.INSTALLED.open().filter(it -> !it.isOfTest());
+    Optional<OpenTransaction> transaction = currentTransaction();
     if (options.waitsForever()) {
       avoidDeadlock(transaction);
     }
     Lease lease = Futures.await(granted, false, this::leave);
-    Action<T, X> action = held -> block.run(begin(held));
+    Action<T, X> action =
+        held -> {
+          Runnable blockEnded = TransactionProvider.INSTALLED.watchLoadedEntities();
+          try {
+            return block.run(begin(held));
+          } finally {
+            blockEnded.run();
+          }
+        };
     T value;
     try {
       if (transaction.filter(OpenTransaction::mayWrite).isPresent()) {
@@ -117,7 +127,7 @@ final class LockCall {
       return new LockCall(cluster, name, options).run(block);
     }
     lease.end(Cause.LEFT);
-    return unlessLost(lease, value);
+    return lease.unlessLost(value);
   }
 
   /** Ends the wait after one lease, if the lock's holder could be waiting for this transaction. */
@@ -137,22 +147,39 @@ final class LockCall {
     }
   }
 
-  /** The caller's transaction has this lock, and may be waiting for this call. */
-  private void avoidWaitingForCaller(TransactionLock held) {
+  /**
+   * A transaction of this process may hold the lock while its thread waits for this call, as for an
+   * executor's task. So the wait ends if one transaction has held the lock for a whole lease, and
+   * its thread is parked.
+   */
+  private void avoidWaitingForOwnProcess(Optional<TransactionLock> earlier) {
+    Optional<TransactionLock> holder = TransactionLock.findInProcess(cluster, name);
     Duration lease = options.ofAcquire().lease;
-    Runnable giveUp =
-        () -> {
-          if (!held.hasTransactionEnded()) {
-            cancel(new LockWaitExceededException(name, lease));
-          }
-        };
-    cluster.wire.threads().after(Time.nanos(lease), giveUp);
+    if (holder.equals(earlier) && holder.filter(TransactionLock::isThreadParked).isPresent()) {
+      cancel(new LockWaitExceededException(name, lease));
+    } else if (!granted.isDone() && !hasLeft) {
+      var check =
+          cluster.wire.threads().after(Time.nanos(lease), () -> avoidWaitingForOwnProcess(holder));
+      granted.whenComplete((held, error) -> check.cancel());
+    }
+  }
+
+  /** Holding the lock until the commit instead would deadlock tasks that share a semaphore. */
+  static void checkOutsideTransaction() {
+    if (currentTransaction().filter(OpenTransaction::mayWrite).isPresent()) {
+      throw new RefusedException(
+          "lock_in_transaction",
+          "async().lock would free its lock before the caller's transaction commits. Use the"
+              + " blocking lock, which is held until then. If the block does not change that"
+              + " transaction's data, call the blocking lock in an executor's task");
+    }
+  }
+
+  private static Optional<OpenTransaction> currentTransaction() {
+    return TransactionProvider.INSTALLED.open().filter(it -> !it.isOfTest());
   }
 
   <T> CompletableFuture<T> runAsync(HeldLock.Call<? extends CompletionStage<T>, Exception> block) {
-    if (options.waitsForever()) {
-      TransactionLock.find(cluster, name).ifPresent(this::avoidWaitingForCaller);
-    }
     return cluster.deliver(
         granted,
         this::leave,
@@ -161,7 +188,7 @@ final class LockCall {
                 Perform.<T>async(lease, held -> block.run(begin(held)), call)
                     .thenCompose(
                         value ->
-                            lease.finish(Cause.LEFT).thenApply(done -> unlessLost(lease, value)))
+                            lease.finish(Cause.LEFT).thenApply(done -> lease.unlessLost(value)))
                     .exceptionallyCompose(
                         error ->
                             isRetried(error) ? retryAsync(block, call) : failedFuture(error))));
@@ -177,13 +204,6 @@ final class LockCall {
   private HeldLock begin(Lease lease) {
     hasBegun = true;
     return new HeldLock(lease);
-  }
-
-  private static <T> T unlessLost(Lease lease, T value) {
-    if (lease.lossAtEnd() != null) {
-      throw lease.lossAtEnd().copy();
-    }
-    return value;
   }
 
   /**

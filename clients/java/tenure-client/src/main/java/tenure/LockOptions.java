@@ -4,26 +4,22 @@ import static java.util.Objects.requireNonNull;
 
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
-import tenure.internal.Text;
 import tenure.internal.Time;
 
 /** The options of {@link Tenure#lock}. They are immutable: each method returns a copy. */
 public final class LockOptions {
   private static final int MAX_LIMIT = 256;
   private static final LockOptions DEFAULTS =
-      new LockOptions(
-          Options.defaults().resumable(false), ChronoUnit.FOREVER.getDuration(), 1, null);
+      new LockOptions(Options.defaults().resumable(false), ChronoUnit.FOREVER.getDuration(), 1);
 
   final int limit;
-  final String holder;
   private final Options options;
   private final Duration timeout;
 
-  private LockOptions(Options options, Duration timeout, int limit, String holder) {
+  private LockOptions(Options options, Duration timeout, int limit) {
     this.options = options;
     this.timeout = timeout;
     this.limit = limit;
-    this.holder = holder;
   }
 
   /**
@@ -42,7 +38,7 @@ public final class LockOptions {
    * waits through outages, except in a transaction: see {@link LockWaitExceededException}.
    */
   public LockOptions timeout(Duration timeout) {
-    return new LockOptions(options, Time.checked("timeout", timeout), limit, holder);
+    return new LockOptions(options, Time.checked("timeout", timeout), limit);
   }
 
   /**
@@ -54,7 +50,7 @@ public final class LockOptions {
     if (limit < 1 || limit > MAX_LIMIT) {
       throw new InvalidArgumentException("limit", "must be 1 to " + MAX_LIMIT);
     }
-    return new LockOptions(options, timeout, limit, holder);
+    return new LockOptions(options, timeout, limit);
   }
 
   /**
@@ -63,8 +59,7 @@ public final class LockOptions {
    * host:pid}.
    */
   public LockOptions holder(String holder) {
-    return new LockOptions(
-        options, timeout, limit, Text.wellFormed("holder", requireNonNull(holder, "holder")));
+    return new LockOptions(options.holder(requireNonNull(holder, "holder")), timeout, limit);
   }
 
   /**
@@ -73,7 +68,7 @@ public final class LockOptions {
    * the lease while the block runs. The default is 30 seconds.
    */
   public LockOptions lease(Duration lease) {
-    return new LockOptions(options.lease(lease), timeout, limit, holder);
+    return new LockOptions(options.lease(lease), timeout, limit);
   }
 
   /**
@@ -82,7 +77,7 @@ public final class LockOptions {
    * default there is no limit.
    */
   public LockOptions maxHold(Duration maxHold) {
-    return new LockOptions(options.maxHold(maxHold), timeout, limit, holder);
+    return new LockOptions(options.maxHold(maxHold), timeout, limit);
   }
 
   boolean waitsForever() {

@@ -6,7 +6,8 @@ import java.time.Duration;
  * Thrown if a lock without a {@linkplain LockOptions#timeout timeout} is still not granted after
  * one lease, inside a Spring transaction that holds row locks or another lock. The lock's holder
  * may be waiting for those, and the database cannot see that deadlock. Roll the transaction back,
- * and retry it. The block has not run.
+ * and retry it. It is also thrown if a transaction on another thread of this process has held the
+ * lock for a whole lease, and that thread is waiting, perhaps for this call. The block has not run.
  */
 public final class LockWaitExceededException extends TenureException {
   private static final long serialVersionUID = 1;
@@ -17,8 +18,9 @@ public final class LockWaitExceededException extends TenureException {
         name.scope()
             + ": no lock after "
             + waited.toMillis()
-            + " ms, in a transaction that holds other locks, which may be a deadlock. Roll back"
-            + " and retry, take the lock before the transaction writes, or set LockOptions.timeout",
+            + " ms, which may be a deadlock with a transaction's locks. Roll back and retry, take"
+            + " the lock before the transaction writes, do not wait in a transaction for a task"
+            + " that needs its lock, or set LockOptions.timeout",
         null);
   }
 }

@@ -40,6 +40,9 @@ final class Many<I, T> {
   /** How many entries were taken up. */
   private int next;
 
+  /** Whether an item must run again, so that the later ones must wait for it. */
+  private volatile boolean isBlocked;
+
   private final class Entry {
     final I item;
     final Name name;
@@ -70,6 +73,9 @@ final class Many<I, T> {
         return granted;
       } catch (RuntimeException error) {
         boolean isHeld = Futures.seen(error) instanceof InProgressException;
+        if (!isPermanent(error)) {
+          isBlocked = true;
+        }
         outcome.complete(without(isHeld ? Status.IN_PROGRESS : Status.FAILED, error));
         return null;
       }
@@ -78,6 +84,48 @@ final class Many<I, T> {
     void fail(Throwable error) {
       boolean isHeld = granted.receiptFailure().orElse(null) instanceof InProgressException;
       outcome.complete(without(isHeld ? Status.IN_PROGRESS : Status.FAILED, error));
+    }
+
+    /** Takes the end of this item's own action. {@code error} is null if that has returned. */
+    void ended(T value, Throwable error) {
+      RuntimeException ofReceipt = granted.receiptFailure().orElse(null);
+      boolean hasFailed =
+          error != null || ofReceipt != null || Results.unfinished(codec, value) != null;
+      if (hasFailed && !(ofReceipt instanceof FingerprintMismatchException)) {
+        isBlocked = true;
+      }
+      if (error == null) {
+        ran(value, granted, granted.save(codec, value, false));
+      } else {
+        fail(error);
+      }
+    }
+
+    /** Frees the key before the call returns, so that a redelivery does not find it held. */
+    void skip() {
+      var skipped = without(Status.IN_PROGRESS, InProgressException.ofEarlierItem());
+      if (claim == null) {
+        outcome.complete(skipped);
+      } else {
+        claim
+            .discard()
+            .thenRun(
+                () -> {
+                  if (hasFinalAnswer()) {
+                    var unused = lease();
+                  } else {
+                    outcome.complete(skipped);
+                  }
+                });
+      }
+    }
+
+    /** Whether the item would not have run in any case. */
+    private boolean hasFinalAnswer() {
+      return claim
+          .answer
+          .handle((leased, error) -> leased instanceof Replay || isPermanent(error))
+          .getNow(false);
     }
 
     void failAfter(Cause cause, Lease lease, Throwable error) {
@@ -92,6 +140,9 @@ final class Many<I, T> {
               fail(failure.get());
               return;
             }
+            if (failure.isEmpty() && lease.steps().isDeferred()) {
+              JoinedResults.add(lease, options.fingerprint, payload);
+            }
             boolean isRecorded = lease.isCompleted();
             if (isRecorded && failure.isEmpty()) {
               ofTwin = () -> replayed(payload);
@@ -104,7 +155,10 @@ final class Many<I, T> {
                               "its result was not kept", null, true, failure.get()));
             }
             outcome.complete(
-                new ItemOutcome<>(isRecorded ? Status.RAN : Status.NOT_RECORDED, value, failure));
+                new ItemOutcome<>(
+                    isRecorded ? Status.RAN : Status.NOT_RECORDED,
+                    codec.forFirstCaller(value, payload),
+                    failure));
           });
     }
   }
@@ -131,6 +185,12 @@ final class Many<I, T> {
   }
 
   private Supplier<ItemOutcome<T>> plan(Entry entry, Map<Name, Entry> firsts) {
+    Optional<JoinedResults.Result> pending = JoinedResults.find(cluster, entry.name);
+    if (pending.isPresent()) {
+      // Like the first item with this key, it is not done before the transaction commits.
+      T value = pending.get().replay(codec, entry.options.fingerprint);
+      return () -> new ItemOutcome<>(Status.NOT_RECORDED, value, Optional.empty());
+    }
     Entry first = firsts.putIfAbsent(entry.name, entry);
     if (first == null) {
       entries.add(entry);
@@ -154,7 +214,7 @@ final class Many<I, T> {
     Futures.checkInterrupt();
     JoinedResults.checkChosen(options);
     try {
-      while (next < entries.size()) {
+      while (hasNext()) {
         await(claimAhead());
         Entry entry = entries.get(next++);
         Lease lease = entry.lease();
@@ -163,12 +223,13 @@ final class Many<I, T> {
         }
         try {
           T value = Perform.blocking(lease, held -> action.run(entry.item, held));
-          entry.ran(value, lease, lease.save(codec, value, false));
+          entry.ended(value, null);
         } catch (Exception error) {
           restoreInterrupt(error);
-          entry.fail(error);
+          entry.ended(null, error);
         }
       }
+      skipRest();
       await(allDone());
       return conclude();
     } finally {
@@ -186,7 +247,8 @@ final class Many<I, T> {
       Action.ForItem<I, ? extends CompletionStage<T>> action, CompletableFuture<Outcomes<T>> call) {
     if (call.isDone()) {
       leave();
-    } else if (next == entries.size()) {
+    } else if (!hasNext()) {
+      skipRest();
       concludeAsync(call);
     } else {
       whenAnswered(
@@ -202,14 +264,25 @@ final class Many<I, T> {
             Perform.<T>async(lease, held -> action.run(entry.item, held), call)
                 .whenComplete(
                     (value, error) -> {
-                      if (error == null) {
-                        entry.ran(value, lease, lease.save(codec, value, false));
-                      } else {
-                        entry.fail(error);
-                      }
+                      entry.ended(value, error);
                       step(action, call);
                     });
           });
+    }
+  }
+
+  private static boolean isPermanent(Throwable ofAcquire) {
+    Throwable seen = Futures.seen(ofAcquire);
+    return seen instanceof FingerprintMismatchException || seen instanceof InvalidArgumentException;
+  }
+
+  private boolean hasNext() {
+    return next < entries.size() && (options.isIndependent || !isBlocked);
+  }
+
+  private void skipRest() {
+    while (next < entries.size()) {
+      entries.get(next++).skip();
     }
   }
 

@@ -6,7 +6,8 @@ import java.util.UUID;
 
 /**
  * Identifies one idempotent operation or lock. Calls with equal names are duplicates of each other.
- * Neither part may be blank or contain control characters.
+ * Neither part may be blank or contain control characters. Except for a lock, the key must not be
+ * the text of a missing value, such as {@code "null"} or {@code "undefined"}.
  *
  * @param scope the namespace, such as {@code mail}: 1 to 128 characters, without {@code :}
  * @param key the idempotency key within the scope, such as an order ID: 1 to 255 characters

@@ -3,6 +3,7 @@ package tenure;
 import java.time.Duration;
 import java.util.function.Consumer;
 import tenure.internal.Defaults;
+import tenure.internal.Text;
 import tenure.internal.Time;
 
 /**
@@ -20,6 +21,7 @@ public final class Options {
   Duration timeout;
   String fingerprint;
   String attempt;
+  String holder;
   Long notAfterMs;
   Ending onError;
   boolean stale;
@@ -28,6 +30,7 @@ public final class Options {
   Duration maxHold;
   Boolean join;
   boolean returnsEarly;
+  boolean isIndependent;
 
   /** Whether a {@link ReceiptFallback} acquires the lease. */
   boolean hasFallback;
@@ -139,11 +142,11 @@ public final class Options {
   /**
    * Returns a copy that sets what happens to the key if the action throws. By default, or with
    * null, the record is deleted ({@link Ending#RELEASE}). The default is {@link Ending#ABANDON}
-   * instead if an earlier attempt may have run, or if the scope has the manual takeover policy.
-   * This option does not apply to {@code onceTogether}, or after an interrupt, a timeout, an {@link
-   * UnsureException}, {@link Lease#keep} or a lost lease, which never delete the record. If a
-   * {@code transaction} call on the lease has found a SQL receipt or may have committed one, the
-   * lease is abandoned instead of released.
+   * instead if the action has called {@link Lease#mayHaveRun}, if an earlier attempt may have run,
+   * or if the scope has the manual takeover policy. This option does not apply to {@code
+   * onceTogether}, or after an interrupt, a timeout, an {@link UnsureException}, {@link Lease#keep}
+   * or a lost lease, which never delete the record. If a {@code transaction} call on the lease has
+   * found a SQL receipt or may have committed one, the lease is abandoned instead of released.
    */
   public Options onError(Ending onError) {
     return with(copy -> copy.onError = onError);
@@ -224,6 +227,24 @@ public final class Options {
     return with(copy -> copy.returnsEarly = returnsEarly);
   }
 
+  /**
+   * Returns a copy that sets whether {@code onceMany} continues after an item that has failed or is
+   * in progress elsewhere. Use true only if the order of the items does not matter, because that
+   * item then runs after the later ones. The default is false.
+   */
+  public Options independent(boolean isIndependent) {
+    return with(copy -> copy.isIndependent = isIndependent);
+  }
+
+  /**
+   * Returns a copy that sets the display name of this call's holder, of up to 128 characters. The
+   * default is the client's {@link Tenure#holder}.
+   */
+  public Options holder(String holder) {
+    String checked = Text.wellFormed("holder", holder);
+    return with(copy -> copy.holder = checked);
+  }
+
   Options with(Consumer<Options> change) {
     Options copy = new Options();
     copy.lease = lease;
@@ -232,6 +253,7 @@ public final class Options {
     copy.timeout = timeout;
     copy.fingerprint = fingerprint;
     copy.attempt = attempt;
+    copy.holder = holder;
     copy.notAfterMs = notAfterMs;
     copy.onError = onError;
     copy.stale = stale;
@@ -241,6 +263,7 @@ public final class Options {
     copy.lock = lock;
     copy.join = join;
     copy.returnsEarly = returnsEarly;
+    copy.isIndependent = isIndependent;
     copy.hasFallback = hasFallback;
     copy.acquireTimeout = acquireTimeout;
     copy.hasWait = hasWait;

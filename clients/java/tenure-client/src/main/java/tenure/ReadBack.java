@@ -64,7 +64,7 @@ final class ReadBack {
     }
   }
 
-  static boolean isScalar(Object value) {
+  private static boolean isScalar(Object value) {
     return value instanceof String
         || value instanceof Boolean
         || value instanceof Integer

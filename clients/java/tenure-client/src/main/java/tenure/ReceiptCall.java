@@ -144,7 +144,7 @@ final class ReceiptCall<Tx, T> {
           }
         });
     isInBody = false;
-    if (!table.store(db, key, attempt, encode(value))) {
+    if (!table.store(db, key, attempt, encodeValue())) {
       throw block(
           new ReceiptException(
               "the receipt is gone: the body has rolled back the transaction, or changed the row",
@@ -237,12 +237,14 @@ final class ReceiptCall<Tx, T> {
     return error;
   }
 
-  private Result encode(T value) {
+  private Result encodeValue() {
     try {
-      if (codec instanceof JsonCodec && Results.unfinished(value) != null) {
+      if (Results.unfinished(codec, value) != null) {
         throw Results.notAResult();
       }
-      return columnsOf(encoder.forReceipt(codec, value));
+      Payload payload = encoder.forReceipt(codec, value);
+      value = codec.forFirstCaller(value, payload);
+      return columnsOf(payload);
     } catch (RuntimeException | StackOverflowError error) {
       throw new ReceiptException("the result cannot be stored, so the body is rolled back", error);
     }

@@ -5,6 +5,7 @@ import static java.util.Objects.requireNonNull;
 import java.sql.Connection;
 import java.sql.SQLException;
 import javax.sql.DataSource;
+import tenure.internal.Placeholders;
 import tenure.internal.sql.JdbcAdapter;
 import tenure.internal.sql.JdbcTransaction;
 import tenure.internal.sql.Transaction;
@@ -26,6 +27,7 @@ record ReceiptOwner(Name name, String fingerprint, ReceiptSteps steps, ResultEnc
   static void validate(Name name, String fingerprint) {
     validate("scope", requireNonNull(name, "name").scope(), 128);
     validate("key", name.key(), 255);
+    Placeholders.checkKey(name.key());
     if (name.scope().contains(":")) {
       throw new InvalidArgumentException("scope", "must not contain ':'");
     }

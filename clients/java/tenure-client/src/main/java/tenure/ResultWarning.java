@@ -2,8 +2,8 @@ package tenure;
 
 /**
  * A warning that duplicate calls will not get an action's result exactly as it was returned, for
- * example because serialization changes it. The first caller got the original value. Receive
- * warnings with {@link TenureBuilder#resultListener}.
+ * example because serialization changes it. The first caller got {@link Codec#forFirstCaller}.
+ * Receive warnings with {@link TenureBuilder#resultListener}.
  */
 public final class ResultWarning {
   private final String scope;

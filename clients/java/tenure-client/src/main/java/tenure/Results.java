@@ -35,7 +35,11 @@ final class Results {
   }
 
   /** How the lease ends if a value stands for work that is not over. Null if it is a result. */
-  static Cause unfinished(Object value) {
+  static Cause unfinished(Codec<?> codec, Object value) {
+    // A program's own codec may wait for such a value, or collect it.
+    if (!(codec instanceof JsonCodec)) {
+      return null;
+    }
     if (value instanceof Future || value instanceof CompletionStage) {
       return Cause.UNSURE;
     }

@@ -1,14 +1,15 @@
 package tenure;
 
 /**
- * Thrown on MySQL and MariaDB if a lock's block reads and writes in a repeatable-read transaction
- * whose snapshot is older than the lock. The block may have missed the previous holder's writes, so
- * the transaction cannot commit.
+ * Thrown if a write under a lock could overwrite the previous holder's writes, so the transaction
+ * cannot commit. Either a JPA entity was loaded before the lock and its row has changed since; or,
+ * on MySQL and MariaDB, the block reads and writes in a repeatable-read transaction whose snapshot
+ * is older than the lock.
  */
 public final class StaleSnapshotException extends TenureException {
   private static final long serialVersionUID = 1;
 
-  /** Creates the exception. */
+  /** Creates the exception for a snapshot that is older than the lock. */
   public StaleSnapshotException() {
     super(
         "stale_snapshot",
@@ -16,6 +17,19 @@ public final class StaleSnapshotException extends TenureException {
             + " than the lock, so it could overwrite the previous holder's writes. Use read"
             + " committed, take the lock before the transaction's first statement, or replace the"
             + " lock with SELECT ... FOR UPDATE",
+        null);
+  }
+
+  /** Creates the exception for an entity whose {@code attribute} has changed in the database. */
+  public StaleSnapshotException(Class<?> entity, String attribute) {
+    super(
+        "stale_snapshot",
+        "an entity of "
+            + entity.getName()
+            + " was loaded before the lock, and its attribute '"
+            + attribute
+            + "' has changed in the database since, so writing the entity would lose that change."
+            + " Call entityManager.refresh(entity) at the start of the lock's block",
         null);
   }
 }

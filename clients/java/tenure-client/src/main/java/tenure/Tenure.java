@@ -67,6 +67,11 @@ public final class Tenure implements AutoCloseable {
     return cluster.fallback;
   }
 
+  /** Returns the display name under which this client holds leases. */
+  public String holder() {
+    return cluster.commands.holder;
+  }
+
   /**
    * Starts to measure one call of a wrapper or middleware that is built on {@link #tryLease}. When
    * you end the tracker, the client's {@linkplain TenureBuilder#callListener call listeners}
@@ -126,7 +131,7 @@ public final class Tenure implements AutoCloseable {
     if (lease.steps().isDeferred()) {
       JoinedResults.add(lease, options.fingerprint, saved.join());
     }
-    return new Outcome<>(value, false);
+    return new Outcome<>(codec.forFirstCaller(value, saved.join()), false);
   }
 
   /**
@@ -227,8 +232,10 @@ public final class Tenure implements AutoCloseable {
    * run once. If the action throws or the process dies, a later call can run that item again.
    * Returns one outcome per item, in order.
    *
-   * <p>An exception from the action fails only its own item. An interrupt or an {@link Error} ends
-   * the whole call.
+   * <p>After an item that has failed or is in progress elsewhere, no further item starts, and the
+   * other new items are reported as in progress, unless you set {@link Options#independent}. A
+   * fingerprint mismatch, an invalid key or a result that is not recorded does not stop the batch.
+   * An interrupt or an {@link Error} ends the whole call.
    */
   public <I, T> Outcomes<T> onceMany(
       Items<I> items, Codec<T> codec, Options options, Action.ForItem<I, T> action) {
@@ -284,9 +291,9 @@ public final class Tenure implements AutoCloseable {
    * Runs {@code action} while holding the lease of the key {@code name}, and returns its value
    * without storing it. If the action returns and has not called {@link Lease#complete}, the record
    * is deleted, so the key can be used again. After {@link Lease#keep}, a SQL receipt or a lost
-   * lease, the record stays instead. Losing the lease does not by itself fail the call: use {@link
-   * Lease#check}.
+   * lease, the record stays instead.
    *
+   * @throws LeaseLostException if the lease was lost, and the action has not completed it
    * @throws InProgressException if another caller still holds the lease after {@link
    *     Options#waitUpTo}
    * @throws AlreadyCompleteException if the key has already completed
@@ -297,7 +304,7 @@ public final class Tenure implements AutoCloseable {
     Lease lease = lease(name, options);
     T value = Perform.blocking(lease, action);
     lease.end(Cause.LEFT);
-    return value;
+    return lease.unlessLost(value);
   }
 
   /**

@@ -19,6 +19,7 @@ import tenure.internal.Defaults;
 import tenure.internal.Secret;
 import tenure.internal.Secrets;
 import tenure.internal.Settings;
+import tenure.internal.Text;
 import tenure.internal.Time;
 
 /**
@@ -26,7 +27,6 @@ import tenure.internal.Time;
  * TENURE_*} environment variable, if it has one, or has a default.
  */
 public final class TenureBuilder {
-  private static final int HOLDER_CHARACTERS = 128;
 
   final List<Consumer<Event>> listeners = new ArrayList<>();
   final List<Consumer<ResultWarning>> resultListeners = new ArrayList<>();
@@ -113,8 +113,8 @@ public final class TenureBuilder {
 
   /**
    * Sets the connection timeout: how long a node may take to accept a connection and report its
-   * cluster ID. The default is 1 second. A client without a region allows four times as long for a
-   * minute after a leader change, and while responses are slow.
+   * cluster ID. The default is 1 second. A connection with TLS takes three round trips, so raise it
+   * if one takes more than 300 ms.
    */
   public TenureBuilder dialTimeout(Duration dialTimeout) {
     this.dialTimeout = positive("dialTimeout", dialTimeout);
@@ -374,7 +374,7 @@ public final class TenureBuilder {
       return holder;
     }
     String name = hostName() + ":" + ProcessHandle.current().pid();
-    return name.substring(Math.max(0, name.length() - HOLDER_CHARACTERS));
+    return name.substring(Math.max(0, name.length() - Text.HOLDER_CHARACTERS));
   }
 
   /** {@code InetAddress.getLocalHost} would ask DNS, which can take seconds. */

@@ -1,9 +1,15 @@
 package tenure;
 
-import java.util.ArrayList;
+import static java.util.Objects.requireNonNull;
+
+import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.BooleanSupplier;
+import java.util.stream.Stream;
 import tenure.internal.sql.OpenTransaction;
 
 /**
@@ -11,10 +17,14 @@ import tenure.internal.sql.OpenTransaction;
  * have ended, because the next holder must see the block's writes.
  */
 final class TransactionLock {
-  private static final ThreadLocal<List<TransactionLock>> OF_THREAD =
-      ThreadLocal.withInitial(ArrayList::new);
+  private static final ThreadLocal<Set<TransactionLock>> OF_THREAD =
+      ThreadLocal.withInitial(LinkedHashSet::new);
 
-  private final List<TransactionLock> ofThread = OF_THREAD.get();
+  /** By name, because a job may take thousands of locks in one transaction. */
+  private static final Map<Name, List<TransactionLock>> OF_PROCESS = new ConcurrentHashMap<>();
+
+  private final Thread thread = Thread.currentThread();
+  private final Set<TransactionLock> ofThread = OF_THREAD.get();
   private final Lease lease;
   private final OpenTransaction transaction;
   private OpenTransaction.Snapshot snapshot;
@@ -22,8 +32,8 @@ final class TransactionLock {
   /** Null until the first block begins. */
   private BooleanSupplier isInTransaction;
 
-  private boolean isRunning;
-  private volatile boolean hasTransactionEnded;
+  private volatile boolean isRunning;
+  private boolean hasTransactionEnded;
   private Cause cause = Cause.LEFT;
 
   TransactionLock(Lease lease, OpenTransaction transaction) {
@@ -33,8 +43,8 @@ final class TransactionLock {
 
   /** The lock that a finished block has left to this transaction, unless its work may continue. */
   static Optional<TransactionLock> find(Cluster cluster, Name name) {
-    return OF_THREAD.get().stream()
-        .filter(it -> it.lease.holds(cluster, name) && it.isInTransaction.getAsBoolean())
+    return named(cluster, name)
+        .filter(it -> it.thread.equals(Thread.currentThread()) && it.isInTransaction.getAsBoolean())
         .filter(it -> !it.isRunning && it.cause != Cause.UNSURE && !it.lease.isKept())
         .findFirst();
   }
@@ -44,17 +54,25 @@ final class TransactionLock {
     return OF_THREAD.get().stream().anyMatch(it -> !it.isRunning);
   }
 
-  boolean hasTransactionEnded() {
-    return hasTransactionEnded;
+  /** The lock that a finished block has left to a transaction of any thread. */
+  static Optional<TransactionLock> findInProcess(Cluster cluster, Name name) {
+    return named(cluster, name).filter(it -> !it.isRunning).findFirst();
+  }
+
+  private static Stream<TransactionLock> named(Cluster cluster, Name name) {
+    return OF_PROCESS.getOrDefault(requireNonNull(name, "name"), List.of()).stream()
+        .filter(it -> it.lease.holds(cluster, name));
+  }
+
+  /** A thread that waits for a socket counts as running. */
+  boolean isThreadParked() {
+    return thread.getState() != Thread.State.RUNNABLE;
   }
 
   <T, X extends Throwable> T run(Action<T, X> block) throws X {
     T value = Perform.blocking(lease, held -> runWatched(block), this::blockEnded);
     blockEnded(Cause.LEFT);
-    if (lease.lossAtEnd() != null) {
-      throw lease.lossAtEnd().copy();
-    }
-    return value;
+    return lease.unlessLost(value);
   }
 
   private <T, X extends Throwable> T runWatched(Action<T, X> block) throws X {
@@ -63,6 +81,10 @@ final class TransactionLock {
       snapshot = transaction.snapshot();
       isInTransaction = transaction.enlist(this::checkHeld, this::transactionEnded);
       ofThread.add(this);
+      OF_PROCESS.merge(
+          lease.name(),
+          List.of(this),
+          (earlier, own) -> Stream.concat(earlier.stream(), own.stream()).toList());
     }
     Runnable checkSnapshot = snapshot.watchBlock();
     T value;
@@ -105,6 +127,12 @@ final class TransactionLock {
   private void transactionEnded() {
     hasTransactionEnded = true;
     ofThread.remove(this);
+    OF_PROCESS.computeIfPresent(
+        lease.name(),
+        (name, all) -> {
+          List<TransactionLock> others = all.stream().filter(it -> !it.equals(this)).toList();
+          return others.isEmpty() ? null : others;
+        });
     if (!isRunning) {
       lease.end(cause);
     }

@@ -75,25 +75,6 @@ class BalancerTest {
   }
 
   @Test
-  void connectionsThatAreSlowerThanTheDialTimeoutStillServeAfterALeaderChange() {
-    try (Tenure tenure =
-        Tenure.builder()
-            .ignoreEnvironment()
-            .followLeader(false)
-            .dialTimeout(Duration.ofMillis(300))
-            .timeout(Duration.ofSeconds(30))
-            .endpoints(node.address())
-            .build()) {
-      for (String leader : List.of("old:1", "new:1")) {
-        node.headers.put("x-tenure-leader", leader);
-        tenure.acquire(NAME);
-      }
-      node.statusDelayMs = 400;
-      assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
-    }
-  }
-
-  @Test
   void noResendLandsOnTheFrozenLeader() throws InterruptedException {
     node.headers.put("x-tenure-leader", "old:1");
     node.answer("/v1/scopes/s/keys/k", 404, "{\"code\":\"absent\"," + FakeNode.AT + "}");

@@ -14,7 +14,7 @@ import javax.net.ssl.SSLContext;
 record Certificate(String pem, SSLContext server) {
   private static final char[] PASSWORD = "password".toCharArray();
 
-  /** {@code subject} is an alternative name, such as {@code ip:127.0.0.1}. */
+  /** {@code subject} has alternative names, such as {@code ip:127.0.0.1}. */
   static Certificate make(Path folder, String alias, String subject) throws Exception {
     List<String> command = new ArrayList<>();
     command.add(Path.of(System.getProperty("java.home"), "bin", "keytool").toString());

@@ -70,7 +70,13 @@ class EndingTableTest {
       options = options.onError(constant(Ending.class, given.get("on_error")));
     }
     Cause cause = constant(Cause.class, given.get("cause"));
-    return new End(cause, grantOf(given), options, given.get("receipt").booleanValue(), true);
+    return new End(
+        cause,
+        grantOf(given),
+        options,
+        given.get("receipt").booleanValue(),
+        given.get("asked").booleanValue(),
+        true);
   }
 
   private static Acquired grantOf(JsonNode given) {

@@ -1,7 +1,6 @@
 package tenure;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
-import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
@@ -10,6 +9,7 @@ import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Queue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -43,15 +43,16 @@ final class FakeNode implements AutoCloseable {
   /** Waits are answered when this is done. */
   volatile CompletableFuture<Void> waitsGoOn = CompletableFuture.completedFuture(null);
 
-  /** How long the first response on a connection takes, which is the cluster's status. */
-  volatile long statusDelayMs;
-
   final Semaphore acquiresArrived = new Semaphore(0);
   final Semaphore completesArrived = new Semaphore(0);
   final Semaphore probesArrived = new Semaphore(0);
   final Semaphore waitsArrived = new Semaphore(0);
   final Semaphore withdrawalsArrived = new Semaphore(0);
   final Map<String, String> headers = new ConcurrentHashMap<>();
+
+  /** Each command takes the next of these, and adds it to {@link #headers} before its response. */
+  final Queue<Map<String, String>> nextHeaders = new LinkedBlockingQueue<>();
+
   private final Map<String, Queue<Map.Entry<Integer, String>>> answers = new ConcurrentHashMap<>();
   private final HttpServer server;
 
@@ -108,6 +109,7 @@ final class FakeNode implements AutoCloseable {
       if (exchange.getRequestMethod().equals("POST")) {
         commandPorts.add(exchange.getRemoteAddress().getPort());
         commands.add(Map.entry(path, new JsonMapper().readTree(exchange.getRequestBody())));
+        Optional.ofNullable(nextHeaders.poll()).ifPresent(headers::putAll);
       }
       if (path.equals("/v1/acquire")) {
         acquiresArrived.release();
@@ -123,8 +125,6 @@ final class FakeNode implements AutoCloseable {
         probesArrived.release();
       } else if (path.equals("/v1/withdraw")) {
         withdrawalsArrived.release();
-      } else if (path.equals("/v1/cluster") && statusDelayMs > 0) {
-        new CompletableFuture<>().completeOnTimeout(path, statusDelayMs, MILLISECONDS).join();
       }
       Queue<Map.Entry<Integer, String>> script = answers.get(path);
       Map.Entry<Integer, String> answer = script.size() > 1 ? script.remove() : script.element();

@@ -4,15 +4,24 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import java.io.IOException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Named;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.Arguments;
+import org.junit.jupiter.params.provider.MethodSource;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.json.JsonMapper;
 
 /** When a client with a region stays at its home node, leaves it, and returns. */
 @Timeout(120)
@@ -21,8 +30,9 @@ class HomeNodeTest {
   private static final String LEADER = "x-tenure-leader";
   private static final String COMPLETE = "/v1/complete";
   private static final String DONE = FakeNode.completed(60_000);
-  private static final String UNKNOWN = "{\"outcome\":\"unknown\",\"code\":\"outcome_unknown\"}";
-  private static final String NO_LEADER = "{\"outcome\":\"refused\",\"code\":\"no_leader\"}";
+  private static final String EXTEND = "/v1/extend";
+  private static final String EXTENDED =
+      "{\"outcome\":\"extended\",\"token\":7,\"lease_until_ms\":1," + FakeNode.AT + "}";
   private static final List<Integer> AT_HOME = List.of(1, 0);
   private static final List<Integer> ABROAD = List.of(0, 1);
 
@@ -39,7 +49,7 @@ class HomeNodeTest {
   void goHome() {
     home.headers.put("x-tenure-region", "eu");
     for (FakeNode node : List.of(abroad, home)) {
-      node.answer(COMPLETE, 200, DONE).headers.put(LEADER, "old:1");
+      node.answer(COMPLETE, 200, DONE).answer(EXTEND, 200, EXTENDED).headers.put(LEADER, "old:1");
     }
     Duration patience = Duration.ofSeconds(50);
     tenure =
@@ -55,37 +65,59 @@ class HomeNodeTest {
     assertThat(complete()).isEqualTo(AT_HOME);
   }
 
-  /** How many sends it took at home and abroad. */
   private List<Integer> complete() {
+    return send(COMPLETE);
+  }
+
+  /** How many sends it took at home and abroad. A lease's heartbeats are such extends. */
+  private List<Integer> send(String path) {
     home.commands.clear();
     abroad.commands.clear();
-    tenure.complete(NAME, 7, null);
+    if (path.equals(COMPLETE)) {
+      tenure.complete(NAME, 7, null);
+    } else {
+      tenure.extend(NAME, 7, Duration.ofHours(1));
+    }
     return List.of(home.commands.size(), abroad.commands.size());
   }
 
-  private void failAtHome(String problem, String leader) {
-    home.answer(COMPLETE, 503, problem).then(COMPLETE, 200, DONE).headers.put(LEADER, leader);
+  private static String problem(String code) {
+    String outcome = code.equals("no_leader") ? "refused" : "unknown";
+    return "{\"code\":\"%s\",\"outcome\":\"%s\"}".formatted(code, outcome);
   }
 
-  @Test
-  void anUnknownOutcomeAfterALeaderChangeIsRetriedAtHome() {
-    for (String leader : List.of("new:1", "")) {
-      failAtHome(UNKNOWN, leader);
-      assertThat(List.of(complete(), complete())).containsExactly(List.of(2, 0), AT_HOME);
+  private static List<Integer> counts(List<JsonNode> nodes) {
+    int atHome = (int) nodes.stream().filter(node -> node.stringValue().equals("home")).count();
+    return List.of(atHome, nodes.size() - atHome);
+  }
+
+  static Stream<Arguments> calls() {
+    return new JsonMapper()
+        .readTree(Path.of("../../../crates/api/tests/home.json"))
+        .get("calls")
+        .valueStream()
+        .map(test -> Named.of(test.get("name").stringValue(), test))
+        .flatMap(test -> Stream.of(COMPLETE, EXTEND).map(path -> Arguments.of(test, path)));
+  }
+
+  @ParameterizedTest
+  @MethodSource("calls")
+  void aCallGoesWhereTheTableSays(JsonNode test, String path) {
+    for (JsonNode failure : test.get("failures")) {
+      String problem = problem(failure.get("code").stringValue());
+      if (home.nextHeaders.isEmpty()) {
+        home.answer(path, 503, problem);
+      } else {
+        home.then(path, 503, problem);
+      }
+      String leader =
+          failure.hasNonNull("leader") ? failure.get("leader").stringValue() + ":1" : "";
+      home.nextHeaders.add(
+          Map.of(LEADER, leader, "x-tenure-timed-out", failure.path("timed_out").asString("")));
     }
-  }
-
-  @Test
-  void aRequestIsRetriedAtHomeOnlyOnce() {
-    home.answer(COMPLETE, 503, UNKNOWN).headers.put(LEADER, "new:1");
-    assertThat(complete()).containsExactly(2, 1);
-  }
-
-  @Test
-  void aNodeThatTimesOutWithTheSameLeaderIsLeft() {
-    abroad.headers.put(LEADER, "new:1");
-    failAtHome(UNKNOWN, "old:1");
-    assertThat(List.of(complete(), complete())).containsExactly(List.of(1, 1), ABROAD);
+    home.then(path, 200, path.equals(COMPLETE) ? DONE : EXTENDED);
+    assertThat(send(path)).isEqualTo(counts(test.get("sends").valueStream().toList()));
+    assertThat(send(path)).isEqualTo(counts(List.of(test.get("next"))));
   }
 
   @Test
@@ -101,7 +133,8 @@ class HomeNodeTest {
 
   @Test
   void aNodeThatIsCutOffIsUsedAgainOnceItNamesALeader() throws InterruptedException {
-    failAtHome(NO_LEADER, "");
+    home.answer(COMPLETE, 503, problem("no_leader")).then(COMPLETE, 200, DONE);
+    home.headers.put(LEADER, "");
     assertThat(complete()).containsExactly(1, 1);
     home.probesArrived.drainPermits();
     // By the second search, the first has had its effect.

@@ -60,8 +60,9 @@ class HostNameTest {
   static void makeCertificates() throws Exception {
     Certificate name = Certificate.make(folder, "name", "dns:" + HOST);
     Certificate ip = Certificate.make(folder, "ip", "ip:127.0.0.3");
-    certificates = Map.of("name", name, "ip", ip);
-    Files.writeString(ca(), name.pem() + ip.pem());
+    Certificate node = Certificate.make(folder, "node", "dns:" + HOST + ",uri:urn:tenure:peer:one");
+    certificates = Map.of("name", name, "ip", ip, "node", node);
+    Files.writeString(ca(), name.pem() + ip.pem() + node.pem());
   }
 
   private static Path ca() {
@@ -170,11 +171,12 @@ class HostNameTest {
   }
 
   /** Only the second address is open. It responds as given to a request without a credential. */
-  private Tenure clientOfSecondAddress(int status, String body) throws Exception {
+  private TenureBuilder clientOfSecondAddress(String certificate, int status, String body)
+      throws Exception {
     anonymous = Map.entry(status, body);
-    startSecured("name");
+    startSecured(certificate);
     first.close();
-    return builder(HOST).ca(ca()).credential("tnr_w1_secret").build();
+    return builder(HOST).ca(ca()).credential("tnr_w1_secret");
   }
 
   /** A gateway that routes by Host gives a request for its IP address to its default site. */
@@ -186,10 +188,29 @@ class HostNameTest {
           200 | <html>Welcome</html>
           404 | {"error":"not found"}
           401 | {"code":"unauthenticated"}
-          403 | {"outcome":"refused","code":"permission_denied"}
+          401 | {"outcome":"refused","code":"unauthenticated"}
+          200 | {"cluster_id":"two"}
           """)
   void anotherSiteAtAnotherAddressGetsNoCredential(int status, String body) throws Exception {
-    try (Tenure tenure = clientOfSecondAddress(status, body)) {
+    assertNoCredential(clientOfSecondAddress("name", status, body));
+  }
+
+  /**
+   * A worker's credential may not see the cluster's ID, so any node's certificate could be ours.
+   */
+  @Test
+  void anotherSiteBehindAGatewayWithANodesCertificateGetsNoCredential() throws Exception {
+    assertNoCredential(clientOfSecondAddress("node", 200, "<html>Welcome</html>"));
+  }
+
+  @Test
+  void aNodeOfAnotherClusterGetsNoCredential() throws Exception {
+    String refusal = "{\"outcome\":\"refused\",\"code\":\"unauthenticated\"}";
+    assertNoCredential(clientOfSecondAddress("node", 401, refusal).clusterId("two"));
+  }
+
+  private void assertNoCredential(TenureBuilder client) {
+    try (Tenure tenure = client.build()) {
       while (requests.size() < 2) {
         assertThrows(UnavailableException.class, () -> tenure.acquire(NAME, BRIEF));
       }
@@ -210,7 +231,7 @@ class HostNameTest {
           429 | {"outcome":"refused","code":"overloaded"}
           """)
   void aNodeAtAnotherAddressGetsTheCredential(int status, String body) throws Exception {
-    try (Tenure tenure = clientOfSecondAddress(status, body)) {
+    try (Tenure tenure = clientOfSecondAddress("node", status, body).build()) {
       assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
     }
     assertThat(credentials).containsOnly("Bearer tnr_w1_secret");

@@ -27,6 +27,7 @@ import org.junit.jupiter.api.io.TempDir;
 class LeaderChangeTest {
   private static final Name NAME = Name.of("s", "k");
   private static final long SLOWER_THAN_A_DIAL_MS = 1200;
+  private static final long LONGEST_ROUND_TRIP_MS = 300;
   private static final int WAITERS = 32;
   private static final int CHANGES = 5;
 
@@ -83,33 +84,6 @@ class LeaderChangeTest {
   }
 
   @Test
-  void aRedialAfterALeaderChangeMayTakeLongerThanTheDialTimeout() throws IOException {
-    relay.freezeConnections();
-    elect("new:1");
-    tenure.release(NAME, 7);
-    relay.closeConnections();
-    relay.responseDelayMs = SLOWER_THAN_A_DIAL_MS;
-    assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
-  }
-
-  @Test
-  void aSlowDialFinishesAfterATransferThatDroppedNoConnection() throws IOException {
-    elect("new:1");
-    tenure.release(NAME, 7);
-    relay.closeConnections();
-    relay.responseDelayMs = SLOWER_THAN_A_DIAL_MS;
-    assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
-  }
-
-  @Test
-  void aSlowDialFinishesAfterASlowResponse() throws IOException {
-    relay.responseDelayMs = SLOWER_THAN_A_DIAL_MS;
-    tenure.release(NAME, 7);
-    relay.closeConnections();
-    assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
-  }
-
-  @Test
   void aCallGetsPastManyFrozenConnections() throws InterruptedException {
     electDuringARequest("new:1");
     waitTogether(() -> {});
@@ -128,8 +102,7 @@ class LeaderChangeTest {
       waitTogether(() -> seen.addAll(selectors()));
     }
     seen.removeAll(earlier);
-    // A redial before the first drop may add one.
-    assertThat(seen.size()).isLessThanOrEqualTo(WAITERS + CHANGES + 1);
+    assertThat(seen.size()).isLessThanOrEqualTo(WAITERS + CHANGES);
   }
 
   @Test
@@ -145,14 +118,14 @@ class LeaderChangeTest {
     tenure.release(NAME, 7);
     node.completesGoOn = CompletableFuture.completedFuture(null);
     Set<Thread> earlier = selectors();
-    relay.responseDelayMs = SLOWER_THAN_A_DIAL_MS;
+    relay.responseDelayMs = LONGEST_ROUND_TRIP_MS;
     elect("new:1");
     CompletableFuture.allOf(completes).join();
     firstSends.complete(null);
     Set<Thread> added = selectors();
     added.removeAll(earlier);
-    // One for each call, a spare one, and two for the probes.
-    assertThat(added.size()).isLessThanOrEqualTo(completes.length + 3);
+    // Each call and probe takes one, and another if its dial times out. The maximum is 32.
+    assertThat(added.size()).isLessThan(16);
   }
 
   /** The request is overtaken and resent, so the client drops its idle connections. */

@@ -32,7 +32,8 @@ class LeaseStateTest {
     for (Cause cause : Cause.values()) {
       for (Ending onError : new Ending[] {null, Ending.RELEASE, Ending.ABANDON, Ending.KEEP}) {
         for (boolean hasReceipt : List.of(false, true)) {
-          events.add(new End(cause, GRANT, Options.defaults().onError(onError), hasReceipt, true));
+          events.add(
+              new End(cause, GRANT, Options.defaults().onError(onError), hasReceipt, false, true));
         }
       }
     }

@@ -41,7 +41,7 @@ final class Relay implements AutoCloseable {
     frozen.addAll(sockets);
   }
 
-  void closeConnections() throws IOException {
+  private void closeConnections() throws IOException {
     for (Socket socket : sockets) {
       socket.close();
     }

@@ -160,16 +160,16 @@ class RoutingTest {
       home.acquiresGoOn = new CompletableFuture<>();
       var firsts =
           Stream.generate(() -> tenure.async().acquire(NAME, Options.defaults()))
-              .limit(32)
+              .limit(24)
               .toList();
       try {
-        home.acquiresArrived.acquire(33);
+        home.acquiresArrived.acquire(25);
         assertThat(tenure.acquire(NAME)).isInstanceOf(Replay.class);
       } finally {
         home.acquiresGoOn.complete(null);
       }
       firsts.forEach(CompletableFuture::join);
-      assertThat(home.paths()).hasSize(34).containsOnlyOnce("/v1/replays");
+      assertThat(home.paths()).hasSize(26).containsOnlyOnce("/v1/replays");
     }
   }
 

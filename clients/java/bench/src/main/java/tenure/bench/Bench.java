@@ -6,6 +6,7 @@ import java.io.IOException;
 import java.lang.management.ManagementFactory;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Locale;
 import java.util.concurrent.CompletableFuture;
@@ -30,6 +31,10 @@ import tenure.Tenure;
  * <p>Half of the messages are duplicates, and the action is empty. The runs are interleaved, and
  * each figure is the median of three, after rounds that warm the JVM up. An argument divides the
  * number of messages and the time for warming up, for a first impression.
+ *
+ * <p>A second table has {@linkplain ResultSizes results of every size}. {@code --only throughput}
+ * and {@code --only results} choose one table, and {@code --kinds rows,text,bytes,nested} the
+ * results.
  */
 public final class Bench {
   /** For all rows together. The first needs most of it, because they share their code. */
@@ -61,17 +66,39 @@ public final class Bench {
   }
 
   public static void main(String[] arguments) throws IOException {
-    Bench bench = new Bench(arguments.length == 0 ? 1 : Integer.parseInt(arguments[0]));
-    try (Servers servers = new Servers();
-        Tenure tenure =
-            Tenure.builder()
-                .ignoreEnvironment()
-                .endpoints(servers.startTenure())
-                .dialTimeout(PATIENCE)
-                .timeout(PATIENCE)
-                .build();
-        OnRedis redis = new OnRedis(servers.startRedis())) {
-      bench.compare(tenure, redis);
+    int divisor = 1;
+    String only = "";
+    String kinds = "rows,text,bytes";
+    for (Iterator<String> given = List.of(arguments).iterator(); given.hasNext(); ) {
+      String argument = given.next();
+      switch (argument) {
+        case "--only" -> only = given.next();
+        case "--kinds" -> kinds = given.next();
+        default -> divisor = Integer.parseInt(argument);
+      }
+    }
+    if (!List.of("", "throughput", "results").contains(only)) {
+      throw new IllegalArgumentException("--only takes throughput or results");
+    }
+    try (Servers servers = new Servers()) {
+      Servers.Nodes nodes = servers.startTenure();
+      try (Tenure tenure =
+          Tenure.builder()
+              .ignoreEnvironment()
+              .endpoints(nodes.endpoints())
+              .dialTimeout(PATIENCE)
+              .timeout(PATIENCE)
+              .build()) {
+        if (!only.equals("results")) {
+          try (OnRedis redis = new OnRedis(servers.startRedis())) {
+            new Bench(divisor).compare(tenure, redis);
+          }
+          System.out.println();
+        }
+        if (!only.equals("throughput")) {
+          new ResultSizes(tenure, nodes.leader()).report(List.of(kinds.split(",")));
+        }
+      }
     }
   }
 

@@ -13,6 +13,7 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.json.JsonMapper;
 
 /** Three nodes of {@code TENURE_BIN}, and a Redis. Both sync each write, on the same disk. */
@@ -24,7 +25,10 @@ final class Servers implements AutoCloseable {
     Runtime.getRuntime().addShutdownHook(new Thread(() -> processes.forEach(Process::destroy)));
   }
 
-  List<String> startTenure() throws IOException {
+  /** The HTTP addresses of the nodes, and that of the leader. */
+  record Nodes(List<String> endpoints, String leader) {}
+
+  Nodes startTenure() throws IOException {
     BufferedReader output =
         start(
             System.getenv("TENURE_BIN"),
@@ -35,10 +39,10 @@ final class Servers implements AutoCloseable {
             "0",
             "--data-dir",
             folder.resolve("tenure").toString());
-    return new JsonMapper()
-        .readTree(requireNonNull(output.readLine(), "tenure dev has ended"))
-        .path("nodes")
-        .findValuesAsString("http");
+    JsonNode ready =
+        new JsonMapper().readTree(requireNonNull(output.readLine(), "tenure dev has ended"));
+    List<String> endpoints = ready.path("nodes").findValuesAsString("http");
+    return new Nodes(endpoints, endpoints.get(ready.path("leader").intValue() - 1));
   }
 
   int startRedis() throws IOException {

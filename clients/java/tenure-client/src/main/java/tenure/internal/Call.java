@@ -53,11 +53,6 @@ public class Call {
     return URLEncoder.encode(text, UTF_8).replace("+", "%20").replace(".", "%2E");
   }
 
-  /** A stale read of this command's record. */
-  final Call staleRead() {
-    return read(Json.text(body, "scope"), Json.text(body, "key"), true);
-  }
-
   /** The body of one send, which may wait for {@code waitMs}. The call has {@code left}. */
   protected ObjectNode body(long waitMs, long left) {
     return body;

@@ -31,9 +31,6 @@ final class Delivery {
    */
   private static final int HOME_PART = 5;
 
-  /** Just under a node's default request timeout of 3 seconds. */
-  private static final long HOME_TIMED_OUT = 2900 * Time.MS;
-
   /** Codes that the rules of a record decide. They are answers. */
   private static final Set<String> DECIDED =
       Set.of("in_progress", "too_late", "lease_lost", "fingerprint_mismatch", "absent");
@@ -81,8 +78,8 @@ final class Delivery {
 
   private boolean mayShare = true;
 
-  /** Whether the home node knows the result. Null until it was asked. */
-  private Boolean isDuplicate;
+  /** Whether the home node was asked for a replay, and has none. */
+  private boolean wasLookedUp;
 
   private long pause = Defaults.PAUSE_MIN.toNanos();
   private String obstacle;
@@ -131,6 +128,7 @@ final class Delivery {
 
   private void send(Address to, long waitLeft) {
     HomeAcquires acquires = wire.homeAcquires;
+    boolean mayBeDuplicate = to != null && call.kind() == Call.Kind.ACQUIRE && !wasLookedUp;
     if (mustWait && waitLeft > 0 && queueForSeat().isDone()) {
       CompletableFuture<WaitRoom.Seat> seat = turn.getAndSet(null);
       long wait = Math.min(waitLeft, seat.join().maxWait());
@@ -140,26 +138,12 @@ final class Delivery {
         && wire.home.hasRegion()
         && acquires.routedRoom.tryAcquire()) {
       send(null, waitLeft, 0, acquires.routed, acquires.routedRoom::release);
-    } else if (to == null
-        || call.kind() != Call.Kind.ACQUIRE
-        || Boolean.FALSE.equals(isDuplicate)) {
-      send(to, waitLeft, 0, wire.laneOf(call, to != null), null);
-    } else if (isDuplicate != null) {
-      send(to, waitLeft, 0, acquires.duplicates, null);
-    } else if (acquires.room.tryAcquire()) {
+    } else if (mayBeDuplicate && acquires.room.tryAcquire()) {
       send(to, waitLeft, 0, acquires.unbatched, acquires.room::release);
-    } else if (acquires.hasReplayRoute()) {
+    } else if (mayBeDuplicate && acquires.hasReplayRoute()) {
       acquires.replay(call, to, deadline, limits.traceparent(), this::replayed);
     } else {
-      acquires.lookUp(
-          call,
-          to,
-          deadline,
-          (isComplete, moved) -> {
-            isDuplicate = isComplete;
-            deadline = moved;
-            send();
-          });
+      send(to, waitLeft, 0, wire.laneOf(call, to != null), null);
     }
   }
 
@@ -182,9 +166,7 @@ final class Delivery {
       reply.complete(new Reply(replay, sends.wasInDoubt, Time.now()));
       return;
     }
-    if (wire.homeAcquires.hasReplayRoute()) {
-      isDuplicate = false;
-    }
+    wasLookedUp = true;
     deadline = movedDeadline;
     send();
   }
@@ -280,17 +262,11 @@ final class Delivery {
    * Whether the home node has given its leader up, and holds a retry for the next one. After its
    * own timeout, it names the same leader, or none if it is cut off.
    */
-  static boolean hasGivenLeaderUp(String before, String named, long cost) {
-    return named.isEmpty() ? cost < HOME_TIMED_OUT : !named.equals(before);
-  }
-
   private boolean retriesHome(Address from, Answered answer) {
     boolean isUnknown = answer.code().equals("outcome_unknown");
-    if (home == null
-        || isRetry
-        || !mayRetryHome
-        || !isUnknown
-        || !hasGivenLeaderUp(homeLeader, answer.leader(), homeCost)) {
+    boolean hasLostLeader =
+        answer.leader().isEmpty() ? !answer.timedOut() : !answer.leader().equals(homeLeader);
+    if (home == null || isRetry || !mayRetryHome || !isUnknown || !hasLostLeader) {
       return false;
     }
     mayRetryHome = false;

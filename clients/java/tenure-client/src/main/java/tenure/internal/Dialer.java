@@ -35,6 +35,10 @@ final class Dialer {
           + " restart of `tenure dev`, make a new client or restart this program; else check"
           + " endpoints and clusterId";
 
+  private static final String MAYBE_GATEWAY =
+      "it gets no credential, because it has not shown that it is a node, and a gateway could route"
+          + " its IP address to another cluster: list a host name for each gateway in endpoints";
+
   private final Settings settings;
   private final Route route;
   private final Threads threads;
@@ -175,19 +179,15 @@ final class Dialer {
     }
   }
 
-  /**
-   * Asks an address for the leader, on behalf of an overdue request.
-   *
-   * @param isElsewhere whether that request is at another address
-   */
-  void probe(Address address, boolean isElsewhere) {
+  /** Asks an address for the leader, on behalf of an overdue request. */
+  void probe(Address address) {
     Semaphore room = probes.computeIfAbsent(address, absent -> new Semaphore(MAX_PROBES));
     if (!room.tryAcquire()) {
       return;
     }
     try {
       if (members.contains(address)) {
-        http.ask(address, isElsewhere);
+        http.ask(address);
       } else {
         // It is not shared, because behind a balancer it may reach another node than the last one.
         reach(address, unknown -> greet(unknown, null));
@@ -221,7 +221,7 @@ final class Dialer {
   private Exchange greet(Address address, HttpClient exclusive) {
     boolean wasWarm = Http.isWarm;
     long began = Time.now();
-    long limit = http.promptLimit() * (overdue.isRedial(address) ? settings.redialTimeouts() : 1);
+    long limit = http.promptLimit();
     Exchange stranger = checkFallback(address, limit);
     if (stranger != null) {
       return stranger;
@@ -245,8 +245,9 @@ final class Dialer {
 
   /**
    * A request to a fallback has the IP address as its Host, which a gateway may route to another
-   * site. So a fallback gets the credential only after it has responded like a node without one.
-   * The node counts that as a failed login, and forgets it at the request that follows.
+   * site or cluster. So a fallback gets the credential only if it has a node's certificate, and has
+   * responded like a node without the credential. The node counts that as a failed login, and
+   * forgets it at the request that follows.
    */
   private Exchange checkFallback(Address address, long limit) {
     if (address.ip() == null || settings.credential() == null) {
@@ -256,17 +257,18 @@ final class Dialer {
     if (!(status instanceof Answered answer)) {
       return check(status);
     }
+    String cluster = answer.certifiedCluster();
+    // A node pauses an address at which other callers have failed to log in.
     boolean isNode =
-        answer.isRefused()
-            // A node pauses an address at which other callers have failed to log in.
-            ? answer.code().equals("unauthenticated") || answer.code().equals("overloaded")
-            : !Json.textOrEmpty(answer.body(), "cluster_id").isEmpty();
-    if (isNode) {
+        !cluster.isEmpty()
+            && (answer.isRefused()
+                ? Set.of("unauthenticated", "overloaded").contains(answer.code())
+                : answer.body().has("cluster_id"));
+    if (isNode && route.mayBeCluster(cluster)) {
       return null;
     }
     members.remove(address);
-    return new Failed(
-        false, "it answered " + answer.status() + ", and is not a Tenure node", false);
+    return new Failed(false, isNode ? OTHER_CLUSTER : MAYBE_GATEWAY, false);
   }
 
   private Exchange check(Exchange status) {

@@ -11,6 +11,8 @@ public final class Enclosing {
   private final Enclosing outer = CURRENT.get();
   private final List<Lease> leases;
 
+  private volatile boolean hasMetHeldKey;
+
   private Enclosing(List<Lease> leases) {
     this.leases = leases;
   }
@@ -26,8 +28,20 @@ public final class Enclosing {
     CURRENT.set(outer);
   }
 
+  /** A call on this thread has found its key in progress elsewhere. */
+  public static void noteHeldKey() {
+    all().forEach(it -> it.hasMetHeldKey = true);
+  }
+
+  public boolean hasMetHeldKey() {
+    return hasMetHeldKey;
+  }
+
   public static Stream<Lease> leases() {
-    return Stream.iterate(CURRENT.get(), it -> it != null, it -> it.outer)
-        .flatMap(it -> it.leases.stream());
+    return all().flatMap(it -> it.leases.stream());
+  }
+
+  private static Stream<Enclosing> all() {
+    return Stream.iterate(CURRENT.get(), it -> it != null, it -> it.outer);
   }
 }

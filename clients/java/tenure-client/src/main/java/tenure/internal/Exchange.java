@@ -19,9 +19,25 @@ sealed interface Exchange {
   /**
    * An answer. If it was not JSON, {@code body} has only its text, as {@code detail}. {@code
    * region} and {@code leader} are empty if the node did not name them.
+   *
+   * @param timedOut whether the node's own request timeout has caused an unknown outcome
+   * @param certifiedCluster for an anonymous request, the cluster that the TLS peer is a node of,
+   *     or empty
    */
-  record Answered(int status, JsonNode body, long retryAfter, String region, String leader)
+  record Answered(
+      int status,
+      JsonNode body,
+      long retryAfter,
+      String region,
+      String leader,
+      boolean timedOut,
+      String certifiedCluster)
       implements Exchange {
+    /** The response to one command of this batch. */
+    Answered part(int itsStatus, JsonNode itsBody) {
+      return new Answered(itsStatus, itsBody, 0, region, leader, timedOut, certifiedCluster);
+    }
+
     String code() {
       return Json.textOrEmpty(body, "code");
     }

@@ -9,11 +9,10 @@ import tools.jackson.databind.JsonNode;
 /**
  * Keeps duplicates apart from first attempts on the way to the home node, because a batch is
  * answered as a whole. Each acquire has its own connection while one is free. Beyond that, batches
- * go to the route for local replays first. If a gateway blocks that route, a stale read sorts each
- * acquire into a batch of duplicates or a batch of others.
+ * go to the route for local replays first.
  */
 final class HomeAcquires {
-  private static final int MAX_UNBATCHED = 32;
+  private static final int MAX_UNBATCHED = 24;
 
   /** How long a missing route is not asked for again. The gateway may be reconfigured meanwhile. */
   private static final long ROUTE_RETRY = 60 * Time.SECOND;
@@ -31,17 +30,12 @@ final class HomeAcquires {
   final Semaphore routedRoom = new Semaphore(MAX_UNBATCHED);
 
   final Lane routed;
-  final Lane duplicates;
-  private final Lane lookups;
   private final Lane replays;
   private volatile long lacksRouteUntil;
-  private volatile boolean mayRead = true;
 
   HomeAcquires(IntFunction<Lane> lane) {
     unbatched = lane.apply(MAX_UNBATCHED);
     routed = lane.apply(MAX_UNBATCHED);
-    duplicates = lane.apply(8);
-    lookups = lane.apply(8);
     replays = lane.apply(8);
   }
 
@@ -56,7 +50,8 @@ final class HomeAcquires {
       long deadline,
       String traceparent,
       BiConsumer<JsonNode, Long> then) {
-    long budget = budget(deadline);
+    // A node that hangs must leave the call time for another.
+    long budget = Math.min(Time.SECOND, (deadline - Time.now()) / 4);
     long until = Time.now() + budget;
     replays.send(
         new Lane.Ticket(acquire, node, true, budget, until, traceparent) {
@@ -81,42 +76,6 @@ final class HomeAcquires {
               }
             }
             then.accept(replay, deadline + moved - until);
-          }
-        });
-  }
-
-  /** A node that hangs must leave the call time for another. */
-  private static long budget(long deadline) {
-    return Math.min(Time.SECOND, (deadline - Time.now()) / 4);
-  }
-
-  /**
-   * Gives whether the node has the record as complete, and the call's new deadline. It is only a
-   * hint.
-   */
-  void lookUp(Call acquire, Address node, long deadline, BiConsumer<Boolean, Long> then) {
-    if (!mayRead) {
-      then.accept(false, deadline);
-      return;
-    }
-    long budget = budget(deadline);
-    long until = Time.now() + budget;
-    lookups.send(
-        new Lane.Ticket(acquire.staleRead(), node, false, budget, until, null) {
-          @Override
-          JsonNode body(long left) {
-            return null;
-          }
-
-          @Override
-          void ended(Lane.Sent sent, long moved) {
-            JsonNode body =
-                sent.exchange() instanceof Exchange.Answered answer ? answer.body() : Json.object();
-            if (Json.textOrEmpty(body, "code").equals("permission_denied")) {
-              mayRead = false;
-            }
-            then.accept(
-                Json.textOrEmpty(body, "state").equals("complete"), deadline + moved - until);
           }
         });
   }

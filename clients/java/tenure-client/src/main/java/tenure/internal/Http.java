@@ -26,9 +26,6 @@ final class Http {
   /** Its failure is not held against the node, which may only be slow. */
   private static final Request QUESTION = new Request("/livez", null, null);
 
-  /** A {@link #QUESTION} to a node that the overdue request may be resent to. */
-  private static final Request QUESTION_ELSEWHERE = new Request("/livez", null, null);
-
   /** The only request that is sent without the credential. */
   static final Request ANONYMOUS_STATUS = new Request("/v1/cluster", null, null);
 
@@ -98,12 +95,8 @@ final class Http {
   }
 
   /** Asks for the leader, on behalf of an overdue request. */
-  void ask(Address address, boolean isElsewhere) {
-    get(address, isElsewhere ? QUESTION_ELSEWHERE : QUESTION, 2 * promptLimit());
-  }
-
-  private static boolean isQuestion(Request request) {
-    return request == QUESTION || request == QUESTION_ELSEWHERE;
+  void ask(Address address) {
+    get(address, QUESTION, 2 * promptLimit());
   }
 
   Exchange get(Address address, String path, long limit) {
@@ -129,7 +122,7 @@ final class Http {
         threads.after(
             limit,
             () -> {
-              if (!isQuestion(request)) {
+              if (request != QUESTION) {
                 route.avoid(to.address());
               }
               flight.cancel("timed out");
@@ -190,10 +183,11 @@ final class Http {
       isWarm = true;
       dialer.responded(to.address());
       response.headers().firstValue("x-tenure-leader").ifPresent(this::probeLeader);
-      return answered(response);
+      return answered(
+          response, request == ANONYMOUS_STATUS ? NodeCertificate.clusterOf(response) : "");
     } catch (IOException | InterruptedException | RuntimeException error) {
       String why = flight.land();
-      if (!isQuestion(request)) {
+      if (request != QUESTION) {
         dialer.failed(to.address());
       }
       return why == null ? Failed.of(error) : new Failed(true, why, false);
@@ -221,26 +215,12 @@ final class Http {
     if (to.exclusive() != null) {
       return to.exclusive().send(built, HttpResponse.BodyHandlers.ofByteArray());
     }
-    Address address = to.address();
-    HttpClient client = borrow(address, request);
+    HttpClient client = clients.borrow(to.address());
     try {
-      var response = client.send(built, HttpResponse.BodyHandlers.ofByteArray());
-      clients.responded(client, address);
-      return response;
+      return client.send(built, HttpResponse.BodyHandlers.ofByteArray());
     } finally {
       clients.release(client);
     }
-  }
-
-  /**
-   * A slow probe would still hold its connection when the overdue request is resent to that node,
-   * and a TLS handshake would then at least double the time of the resend.
-   */
-  private HttpClient borrow(Address address, Request request) {
-    if (request == QUESTION_ELSEWHERE && address.tls() && overdue.isSlow()) {
-      return clients.borrowSpare(address);
-    }
-    return clients.borrowToSend(address, address.tls() && overdue.isRedial(address));
   }
 
   /** In the background: behind a balancer, the leader's own address may drop packets. */
@@ -268,7 +248,7 @@ final class Http {
     return builder.build();
   }
 
-  private static Answered answered(HttpResponse<byte[]> response) {
+  private static Answered answered(HttpResponse<byte[]> response, String certifiedCluster) {
     byte[] bytes = response.body();
     JsonNode body = Json.read(bytes);
     if (!body.isObject() || body.isEmpty()) {
@@ -290,7 +270,9 @@ final class Http {
         body,
         retryAfter * Time.SECOND,
         response.headers().firstValue("x-tenure-region").orElse(""),
-        response.headers().firstValue("x-tenure-leader").orElse(""));
+        response.headers().firstValue("x-tenure-leader").orElse(""),
+        response.headers().firstValue("x-tenure-timed-out").orElse("").equals("true"),
+        certifiedCluster);
   }
 
   void disconnect() {

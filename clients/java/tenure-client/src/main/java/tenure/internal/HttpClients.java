@@ -33,12 +33,6 @@ final class HttpClients {
   private SSLContext tls;
   private HttpClient shared;
 
-  /** How many idle connections the shared client has to each address, at most. */
-  private final Map<Address, Integer> idle = new HashMap<>();
-
-  /** Makes redials beside the shared client, whose replacement would drop working connections. */
-  private HttpClient patient;
-
   /** For each host name, the client that reaches it at its other IP addresses. */
   private final Map<String, HttpClient> fallbacks = new HashMap<>();
 
@@ -50,9 +44,6 @@ final class HttpClients {
 
   /** When an exclusive client was last given back. */
   private long usedAt;
-
-  /** The JDK's timeout includes the TLS handshake, and is fixed when a client is built. */
-  private int dialTimeouts = 1;
 
   private enum Use {
     BUSY,
@@ -82,54 +73,9 @@ final class HttpClients {
     }
   }
 
-  /**
-   * As {@link #borrow}, to send a request. A redial gets more time than the shared client allows,
-   * but only if that has no idle connection, which is faster than any dial.
-   */
-  HttpClient borrowToSend(Address address, boolean isRedial) {
-    HttpClient client = borrow(address);
-    synchronized (this) {
-      if (client != shared) {
-        return client;
-      }
-      if (idle.getOrDefault(address, 0) > 0) {
-        idle.merge(address, -1, Integer::sum);
-      } else if (isRedial && dialTimeouts < settings.redialTimeouts()) {
-        return swapForPatient(client);
-      }
-      return client;
-    }
-  }
-
-  /** As {@link #borrowToSend} for a redial, but leaves the last idle connection to a command. */
-  HttpClient borrowSpare(Address address) {
-    HttpClient client = borrow(address);
-    synchronized (this) {
-      if (client == shared && idle.getOrDefault(address, 0) == 1) {
-        return swapForPatient(client);
-      }
-      release(client);
-    }
-    return borrowToSend(address, true);
-  }
-
-  private HttpClient swapForPatient(HttpClient borrowed) {
-    release(borrowed);
-    patient = patient == null ? build(settings.redialTimeouts()) : patient;
-    borrowers.merge(patient, 1, Integer::sum);
-    return patient;
-  }
-
-  /** A response has left its connection idle. */
-  synchronized void responded(HttpClient client, Address address) {
-    if (client == shared) {
-      idle.merge(address, 1, Integer::sum);
-    }
-  }
-
   synchronized void release(HttpClient client) {
     borrowers.computeIfPresent(client, (same, count) -> count == 1 ? null : count - 1);
-    if (client != shared && client != patient && !fallbacks.containsValue(client)) {
+    if (client != shared && !fallbacks.containsValue(client)) {
       closeUnlessBorrowed(client);
     }
   }
@@ -143,7 +89,7 @@ final class HttpClients {
       return fallbacks.computeIfAbsent(address.asciiHost(), this::buildFallback);
     }
     if (shared == null) {
-      shared = build(dialTimeouts);
+      shared = build();
     }
     return shared;
   }
@@ -161,7 +107,7 @@ final class HttpClients {
     HttpClient doubted = take(Use.DOUBTED);
     HttpClient client = doubted == null ? take(Use.UNCONNECTED) : doubted;
     if (client == null && exclusive.size() < MAX_EXCLUSIVE) {
-      client = build(settings.redialTimeouts());
+      client = build();
       exclusive.put(client, Use.BUSY);
     }
     return client;
@@ -203,23 +149,23 @@ final class HttpClients {
     exclusive.clear();
   }
 
-  private HttpClient.Builder builder(int timeouts) {
-    long timeout = Time.nanos(settings.dialTimeout().multipliedBy(timeouts));
+  private HttpClient.Builder builder() {
+    long timeout = Time.nanos(settings.dialTimeout());
     return HttpClient.newBuilder()
         .executor(threads::work)
         .version(HttpClient.Version.HTTP_1_1)
         .connectTimeout(Duration.ofNanos(Math.max(1, timeout)));
   }
 
-  private HttpClient build(int timeouts) {
-    HttpClient.Builder builder = builder(timeouts);
+  private HttpClient build() {
+    HttpClient.Builder builder = builder();
     return (tls == null ? builder : builder.sslContext(tls)).build();
   }
 
   private HttpClient buildFallback(String name) {
     try {
       SSLContext named = new NamedTls(tls == null ? SSLContext.getDefault() : tls, name);
-      return builder(dialTimeouts)
+      return builder()
           .proxy(HttpClient.Builder.NO_PROXY)
           .sslContext(named)
           .sslParameters(named.getDefaultSSLParameters())
@@ -237,17 +183,14 @@ final class HttpClients {
 
   /** Later requests open new connections, or use one that has responded again. */
   synchronized void doubtConnections() {
-    dialTimeouts = settings.redialTimeouts();
     dropShared();
     doubtExclusive();
   }
 
   private void dropShared() {
     List<HttpClient> dropped = new ArrayList<>(fallbacks.values());
-    Stream.of(shared, patient).filter(Objects::nonNull).forEach(dropped::add);
+    Stream.ofNullable(shared).forEach(dropped::add);
     shared = null;
-    patient = null;
-    idle.clear();
     fallbacks.clear();
     dropped.forEach(this::closeUnlessBorrowed);
   }

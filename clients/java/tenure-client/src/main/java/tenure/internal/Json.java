@@ -1,5 +1,8 @@
 package tenure.internal;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+
+import java.nio.ByteBuffer;
 import java.util.Map;
 import java.util.Optional;
 import java.util.function.BiFunction;
@@ -13,6 +16,14 @@ import tools.jackson.databind.node.ObjectNode;
 /** The JSON of requests and answers. An answer may be a proxy's, so each field is checked. */
 public final class Json {
   private static final JsonMapper MAPPER = new JsonMapper();
+
+  /**
+   * Longer base64 does not pass through Jackson, which would only copy it, slowly. An attribute,
+   * which may also be named "body", is shorter.
+   */
+  private static final int LARGE = 32 * 1024;
+
+  private static final String BODY = "\"body\":\"";
 
   private Json() {}
 
@@ -30,16 +41,48 @@ public final class Json {
   }
 
   static byte[] write(JsonNode node) {
-    return MAPPER.writeValueAsBytes(node);
+    String body = textOrEmpty(node.path("payload"), "body");
+    if (body.length() <= LARGE) {
+      return MAPPER.writeValueAsBytes(node);
+    }
+    ObjectNode rest = (ObjectNode) node.deepCopy();
+    rest.withObjectProperty("payload").put("body", "");
+    byte[] around = MAPPER.writeValueAsBytes(rest);
+    // No string value can contain these quotes, and the attributes come later.
+    int place = new String(around, ISO_8859_1).indexOf(BODY) + BODY.length();
+    return ByteBuffer.allocate(around.length + body.length())
+        .put(around, 0, place)
+        .put(body.getBytes(ISO_8859_1))
+        .put(around, place, around.length - place)
+        .array();
   }
 
   /** An empty object if the bytes are not JSON. */
   static JsonNode read(byte[] bytes) {
     try {
-      return MAPPER.readTree(bytes);
+      return bytes.length > LARGE ? readLarge(bytes) : MAPPER.readTree(bytes);
     } catch (JacksonException error) {
       return object();
     }
+  }
+
+  private static JsonNode readLarge(byte[] bytes) {
+    String text = new String(bytes, ISO_8859_1);
+    int start = text.indexOf(BODY) + BODY.length();
+    int end = text.indexOf('"', start);
+    // A gateway that rewrites JSON may escape the slashes.
+    int escape = text.indexOf('\\', start);
+    if (start >= BODY.length() && end - start > LARGE && (escape < 0 || escape > end)) {
+      String rest = text.substring(0, start) + text.substring(end);
+      JsonNode answer = MAPPER.readTree(rest.getBytes(ISO_8859_1));
+      if (answer.path("payload") instanceof ObjectNode payload
+          && payload.path("body").isString()
+          && textOrEmpty(payload, "body").isEmpty()) {
+        payload.put("body", text.substring(start, end));
+        return answer;
+      }
+    }
+    return MAPPER.readTree(bytes);
   }
 
   /** About the bytes of a request's body. */

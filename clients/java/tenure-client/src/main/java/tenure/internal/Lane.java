@@ -367,8 +367,7 @@ final class Lane {
     JsonNode status = results.path(place).path("status");
     Exchange part =
         results.size() == size && status.isInt()
-            ? new Answered(
-                status.intValue(), results.path(place).path("body"), 0, "", answered.leader())
+            ? answered.part(status.intValue(), results.path(place).path("body"))
             : new Failed(true, "its response does not match the batch", false);
     return new Sent(part, trip.address, trip.sentAt, Of.PLACE);
   }

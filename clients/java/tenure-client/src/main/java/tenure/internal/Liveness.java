@@ -18,13 +18,14 @@ import tenure.internal.Exchange.Answered;
 final class Liveness {
   private static final long INTERVAL = Time.SECOND;
 
-  /** How much longer a suspect node may stay silent if no other node confirms the suspicion. */
-  private static final long GRACE = 5 * Time.SECOND;
+  /** How long a node may stay silent if no other node confirms the suspicion. */
+  private static final long SILENCE = 10 * Time.SECOND;
 
   private final Http http;
   private final Route route;
   private final Threads threads;
   private final long suspectAfter;
+  private final long giveUpAfter;
   private final Map<Address, Node> watched = new HashMap<>();
   private final Set<Address> probing = new HashSet<>();
   private boolean isTicking;
@@ -41,6 +42,7 @@ final class Liveness {
     this.route = route;
     this.threads = threads;
     this.suspectAfter = suspectAfter;
+    giveUpAfter = Math.max(SILENCE, suspectAfter);
   }
 
   /** Cancels the flight if its node stops responding, until {@link #forget}. */
@@ -60,7 +62,7 @@ final class Liveness {
   }
 
   private synchronized void tick() {
-    silentFor(suspectAfter + GRACE).forEach(this::evacuate);
+    silentFor(giveUpAfter).forEach(this::evacuate);
     isTicking = !watched.isEmpty();
     if (!isTicking) {
       return;
@@ -91,7 +93,7 @@ final class Liveness {
               Dialer.Reached reached =
                   isKnown ? new Dialer.Reached(address, null) : http.dialer.reach(address);
               if (reached.obstacle() == null) {
-                response = http.get(reached.address(), "/livez", suspectAfter + GRACE);
+                response = http.get(reached.address(), "/livez", giveUpAfter);
               }
             } finally {
               probed(address, response);

@@ -286,19 +286,6 @@ final class Overdue {
     return now - Math.max(droppedAt, peer(address).leftAt) < DOUBT;
   }
 
-  /**
-   * Whether the client may need a new connection beside or in place of one that has worked, but
-   * slowly. A slow response counts, because the news of a leader change is as slow.
-   */
-  boolean isRedial(Address address, long now) {
-    return isSlow() || now - changedAt < DOUBT || isInDoubt(address, now);
-  }
-
-  /** Whether the last response was slow. */
-  boolean isSlow() {
-    return delay == MAX_DELAY;
-  }
-
   private Peer peer(Address address) {
     return peers.computeIfAbsent(address, absent -> new Peer());
   }

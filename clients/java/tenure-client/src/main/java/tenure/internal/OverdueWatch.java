@@ -77,14 +77,6 @@ final class OverdueWatch {
     return rules.isInDoubt(address, Time.now());
   }
 
-  synchronized boolean isRedial(Address address) {
-    return rules.isRedial(address, Time.now());
-  }
-
-  synchronized boolean isSlow() {
-    return rules.isSlow();
-  }
-
   /** Waits for a dial. Returns false if the caller should leave it for the next endpoint. */
   boolean await(Address address, CompletableFuture<?> done) {
     Pending dial;
@@ -142,7 +134,7 @@ final class OverdueWatch {
 
   private boolean leaves(Address address, Step step) {
     if (step == Step.ASK_AND_PROBE) {
-      threads.send(() -> dialer.probe(address, false));
+      threads.send(() -> dialer.probe(address));
     }
     boolean asks = step == Step.ASK_AND_PROBE || step == Step.ASK;
     if (asks && (Http.isWarm || coldAsks++ < COLD_ASKS)) {
@@ -155,10 +147,10 @@ final class OverdueWatch {
     dialer.findFallbacks(address);
     List<Address> others = route.otherThan(address);
     if (!others.isEmpty()) {
-      dialer.probe(choose(others), true);
+      dialer.probe(choose(others));
     } else if (!isProbed) {
       // A single address may lead to any node.
-      dialer.probe(address, false);
+      dialer.probe(address);
     }
   }
 

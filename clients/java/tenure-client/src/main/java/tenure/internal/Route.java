@@ -225,6 +225,10 @@ final class Route {
     return true;
   }
 
+  synchronized boolean mayBeCluster(String id) {
+    return clusterId == null || clusterId.equals(id);
+  }
+
   private static long generation(String incarnation) {
     return incarnation.matches("[0-9]{1,18}-.*")
         ? Long.parseLong(incarnation.substring(0, incarnation.indexOf('-')))

@@ -22,14 +22,6 @@ public record Settings(
     boolean isTlsSupplied,
     Secret<String> credential,
     Duration dialTimeout) {
-  /**
-   * How many dial timeouts a connection gets if it may replace one that has worked, but slowly. A
-   * client with a region never leaves a slow dial, so it keeps the timeout.
-   */
-  int redialTimeouts() {
-    return region == null ? 4 : 1;
-  }
-
   /** Hides the credential. */
   @Override
   public String toString() {

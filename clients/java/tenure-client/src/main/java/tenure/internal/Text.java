@@ -12,6 +12,9 @@ import tenure.InvalidArgumentException;
 
 /** Text and files as people write them. The cases are in crates/api/tests/input.json. */
 public final class Text {
+  /** The maximum length of a holder's name. */
+  public static final int HOLDER_CHARACTERS = 128;
+
   private static final String SPACE = "\\p{IsWhite_Space}\\x{feff}";
   private static final Pattern SEPARATORS = Pattern.compile("[,;" + SPACE + "]+");
   private static final Pattern PADDING = Pattern.compile("\\A[" + SPACE + "]+|[" + SPACE + "]+\\z");

@@ -1,33 +1,37 @@
 package tenure.internal;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static tenure.internal.Time.MS;
 
-import java.util.ArrayList;
-import java.util.List;
-import org.junit.jupiter.api.Test;
+import java.nio.file.Path;
+import java.util.stream.Stream;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.json.JsonMapper;
 
+/** Plays the avoidances of the table that all clients share. */
 class AvoidanceTest {
-  /** The seconds of each avoidance of a node that works for a while, and then fails at a cost. */
-  private static List<Long> rests(long works, long cost, int failures) {
-    Avoidance avoidance = new Avoidance();
-    List<Long> rests = new ArrayList<>();
-    for (long now = 0; rests.size() < failures; ) {
-      avoidance.found(now);
-      now += (works + cost) * Time.SECOND;
-      long leftAt = now;
-      avoidance.leave(cost * Time.SECOND, now);
-      while (!avoidance.beginSearch(now)) {
-        now += Time.SECOND / 2;
-      }
-      rests.add((now - leftAt) / Time.SECOND);
-    }
-    return rests;
+  static Stream<JsonNode> cases() {
+    Path table = Path.of("../../../crates/api/tests/home.json");
+    return new JsonMapper().readTree(table).get("avoidances").valueStream();
   }
 
-  @Test
-  void itBeginsShortAndDoublesWhileTheNodeKeepsFailing() {
-    assertThat(rests(0, 0, 7)).containsExactly(1L, 2L, 4L, 8L, 16L, 30L, 30L);
-    assertThat(rests(0, 3, 4)).containsExactly(6L, 12L, 24L, 30L);
-    assertThat(rests(11, 1, 3)).containsExactly(2L, 2L, 2L);
+  @ParameterizedTest
+  @MethodSource("cases")
+  void eachLastsAsLongAsTheTableSays(JsonNode test) {
+    Avoidance avoidance = new Avoidance();
+    long cost = test.get("cost_ms").longValue() * MS;
+    long now = 0;
+    for (JsonNode restMs : test.get("rests_ms")) {
+      avoidance.found(now);
+      now += test.get("works_ms").longValue() * MS + cost;
+      long leftAt = now;
+      avoidance.leave(cost, now);
+      while (!avoidance.beginSearch(now)) {
+        now += 500 * MS;
+      }
+      assertThat((now - leftAt) / MS).isEqualTo(restMs.longValue());
+    }
   }
 }

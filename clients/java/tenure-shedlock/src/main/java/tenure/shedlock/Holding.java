@@ -5,6 +5,7 @@ import java.time.Duration;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Supplier;
 import tenure.Acquired;
@@ -30,6 +31,7 @@ final class Holding {
   private static final Duration MAX_TTL = Duration.ofDays(3650);
   private static final long RETRY_PAUSE_MS = 200;
   private static final long MAX_DELAY_MS = 10_000;
+  private static final Options BRIEFLY = Options.defaults().timeout(Duration.ofSeconds(3));
   private static final ScheduledThreadPoolExecutor RENEWALS = renewals();
 
   final Name name;
@@ -42,6 +44,8 @@ final class Holding {
 
   private final AtomicLong lockUntilMs = new AtomicLong();
   private final long grantedAt = System.nanoTime();
+  private final Thread jobThread = Thread.currentThread();
+  private final AtomicBoolean isExtending = new AtomicBoolean();
   private volatile boolean isOver;
   private ScheduledFuture<?> renewing;
 
@@ -55,7 +59,7 @@ final class Holding {
 
   /**
    * Creates the renewal executor, whose thread exists only while a lock is longer than a lease, or
-   * an unlock is retried.
+   * an extension or an unlock is retried.
    */
   private static ScheduledThreadPoolExecutor renewals() {
     var executor =
@@ -86,7 +90,41 @@ final class Holding {
 
   /** False if the lock has expired. */
   boolean extend(Duration atMost) {
-    Extended extended = send(leaseFor(atMost), Long.MAX_VALUE);
+    if (Thread.currentThread().equals(jobThread)) {
+      return extend(atMost, Options.defaults());
+    }
+    // ShedLock's keep-alive stops silently after an exception, and after a call that outlasts the
+    // lock. It also cannot unlock during a call.
+    try {
+      return extend(atMost, BRIEFLY);
+    } catch (TenureException e) {
+      LOG.log(
+          Level.WARNING,
+          "extending " + name.key() + " is retried until its job ends: " + e.getMessage());
+      if (!isExtending.getAndSet(true)) {
+        retryExtend(atMost);
+      }
+      return true;
+    }
+  }
+
+  private void retryExtend(Duration atMost) {
+    Runnable retry =
+        () -> {
+          try {
+            if (!isOver && !extend(atMost, BRIEFLY) && !isOver) {
+              LOG.log(Level.WARNING, "the lock " + name.key() + " has expired while its job runs");
+            }
+            isExtending.set(false);
+          } catch (TenureException e) {
+            retryExtend(atMost);
+          }
+        };
+    var unused = RENEWALS.schedule(retry, RETRY_PAUSE_MS, TimeUnit.MILLISECONDS);
+  }
+
+  private boolean extend(Duration atMost, Options options) {
+    Extended extended = send(leaseFor(atMost), Long.MAX_VALUE, options);
     if (extended != null) {
       renewUpTo(extended.at(), atMost);
     }
@@ -94,9 +132,9 @@ final class Holding {
   }
 
   /** Null if the lock has expired: ShedLock forbids reviving one, even if nobody has taken it. */
-  private Extended send(Duration lease, long notAfterMs) {
+  private Extended send(Duration lease, long notAfterMs, Options options) {
     try {
-      Options inTime = Options.defaults().notAfterMs(Math.min(notAfterMs, leaseUntilMs.get() - 1));
+      Options inTime = options.notAfterMs(Math.min(notAfterMs, leaseUntilMs.get() - 1));
       Extended extended = client.extend(name, acquired.token(), lease, inTime);
       leaseUntilMs.accumulateAndGet(extended.leaseUntilMs(), Math::max);
       return extended;
@@ -116,11 +154,14 @@ final class Holding {
   private void renew() {
     try {
       // The shortest extension changes nothing, and tells the cluster's time.
-      Extended now = send(MIN_LEASE, Long.MAX_VALUE);
+      Extended now = send(MIN_LEASE, Long.MAX_VALUE, Options.defaults());
       if (now != null && now.leaseUntilMs() < lockUntilMs.get()) {
         // A request that is late by some time would make the lock longer by that.
         long nowMs = now.at().nowMs();
-        send(leaseFor(Duration.ofMillis(lockUntilMs.get() - nowMs)), nowMs + MAX_DELAY_MS);
+        send(
+            leaseFor(Duration.ofMillis(lockUntilMs.get() - nowMs)),
+            nowMs + MAX_DELAY_MS,
+            Options.defaults());
       } else {
         stopRenewing();
       }

@@ -11,6 +11,10 @@ import tenure.TenureException;
  * A ShedLock lock that is held in Tenure, and has a fencing token. Extending the lock keeps its
  * token, and never shortens its current lease, which lasts at most a day. Extending does not revive
  * an expired lock. In an outage, unlocking is retried in the background.
+ *
+ * <p>If an extension fails on the thread that took the lock, {@code extend} throws. On any other
+ * thread, as in ShedLock's keep-alive, it logs a warning, returns the lock, and retries in the
+ * background until the job ends.
  */
 public final class TenureLock extends AbstractSimpleLock {
   private final Holding holding;

@@ -34,11 +34,13 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
   private final ThreadLocal<List<Holding>> ofThread = ThreadLocal.withInitial(ArrayList::new);
 
   /**
-   * Creates a ShedLock provider that stores its locks through {@code client}, in the scope
-   * (namespace) {@code shedlock}.
+   * Always throws, because services without a scope would skip each other's jobs.
+   *
+   * @deprecated pass a scope. The scope {@code shedlock} keeps the locks of this constructor.
    */
+  @Deprecated
   public TenureLockProvider(Tenure client) {
-    this(client, "shedlock");
+    this(client, null);
   }
 
   /**
@@ -51,7 +53,14 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
   }
 
   TenureLockProvider(Tenure client, String scope, Duration renewal) {
-    if (scope.isBlank() || !scope.matches("[^:\\p{Cc}\\p{Cs}]{1,128}")) {
+    if (scope == null || scope.isBlank()) {
+      throw new InvalidArgumentException(
+          "scope",
+          "ShedLock needs a scope per service, or services with equal lock names skip each other's"
+              + " jobs. Set tenure.shedlock.scope, or pass the scope to TenureLockProvider. The"
+              + " scope \"shedlock\" keeps the locks of earlier releases");
+    }
+    if (!scope.matches("[^:\\p{Cc}\\p{Cs}]{1,128}")) {
       throw new InvalidArgumentException("scope", "must have 1 to 128 characters and no ':'");
     }
     this.client = requireNonNull(client, "client");

@@ -65,7 +65,8 @@ final class KeepAliveTest {
     }
 
     public static void main(String[] arguments) throws IOException {
-      var locks = new TenureLockProvider(Tenure.builder().endpoints(arguments[0]).build());
+      var locks =
+          new TenureLockProvider(Tenure.builder().endpoints(arguments[0]).build(), "shedlock");
       new KeepAliveLockProvider(locks, new Renewals()).lock(job(arguments[1]));
       System.out.println(locks.current(arguments[1]).token());
       System.in.readAllBytes();
@@ -74,7 +75,7 @@ final class KeepAliveTest {
   }
 
   private final String name = UUID.randomUUID().toString();
-  private final TenureLockProvider locks = new TenureLockProvider(CLIENT);
+  private final TenureLockProvider locks = new TenureLockProvider(CLIENT, "shedlock");
 
   @AutoClose("shutdownNow")
   private final Renewals renewals = new Renewals();
@@ -90,7 +91,7 @@ final class KeepAliveTest {
 
   /** The grant of another instance, which has no keep-alive. */
   private Optional<Acquired> rival() {
-    var other = new TenureLockProvider(CLIENT);
+    var other = new TenureLockProvider(CLIENT, "shedlock");
     return other.lock(job(name)).map(lock -> other.current(name));
   }
 
@@ -159,17 +160,58 @@ final class KeepAliveTest {
   }
 
   @Test
-  void aLongerOutageEndsTheRenewalsButNotTheJob() {
-    var impatient = new TenureLockProvider(CLUSTER.client(it -> it.timeout(Duration.ofSeconds(3))));
-    SimpleLock lock = keepAlive(impatient);
-    CLUSTER.fault(Fault.answer("no_leader").on(Operation.EXTEND).always());
-    assertThatThrownBy(renewals.schedule::get).hasCauseInstanceOf(LockException.class);
+  void renewalsOutlastALongerOutage() {
+    SimpleLock lock = keepAlive(locks);
+    outlastTheTimeoutOfARenewal();
     heal();
-    CLUSTER.advance(AT_MOST.plusSeconds(1));
-    long second = rival().orElseThrow().token();
-    assertThat(second).isGreaterThan(impatient.current(name).token());
+    runFor(3);
+    assertThat(rival()).isEmpty();
     lock.unlock();
-    assertThat(record().token()).isEqualTo(second);
+  }
+
+  /** A completed run of the keep-alive's task has given up its request. */
+  private void outlastTheTimeoutOfARenewal() {
+    CLUSTER.fault(Fault.answer("no_leader").on(Operation.EXTEND).always());
+    long before = renewals.getCompletedTaskCount();
+    await()
+        .atMost(Duration.ofSeconds(50))
+        .until(() -> renewals.getCompletedTaskCount() > before + 1);
+  }
+
+  @Test
+  void aJobCanEndDuringThatOutage() {
+    SimpleLock lock = keepAlive(locks);
+    outlastTheTimeoutOfARenewal();
+    lock.unlock();
+    assertThat(rival()).isPresent();
+  }
+
+  @Test
+  void aFailedRenewalIsRetriedBeforeTheNextIsDue() throws Exception {
+    SimpleLock lock = locks.lock(job(name)).orElseThrow();
+    CLUSTER.advance(AT_MOST.dividedBy(2));
+    CLUSTER.fault(Fault.answer("no_leader").on(Operation.EXTEND).always());
+    SimpleLock extended =
+        renewals.submit(() -> lock.extend(AT_MOST, Duration.ZERO)).get().orElseThrow();
+    heal();
+    awaitRenewal();
+    extended.unlock();
+  }
+
+  @Test
+  void aJobThatExtendsItsOwnLockLearnsOfAnOutage() {
+    var impatient =
+        new TenureLockProvider(CLUSTER.client(it -> it.timeout(Duration.ofSeconds(3))), "shedlock");
+    SimpleLock lock = impatient.lock(job(name)).orElseThrow();
+    CLUSTER.fault(Fault.answer("no_leader").on(Operation.EXTEND).always());
+    assertThatThrownBy(() -> lock.extend(AT_MOST, Duration.ZERO)).isInstanceOf(LockException.class);
+  }
+
+  @Test
+  @SuppressWarnings("deprecation")
+  void aProviderNeedsAScope() {
+    assertThatThrownBy(() -> new TenureLockProvider(CLIENT))
+        .hasMessageContaining("\"shedlock\" keeps");
   }
 
   @Test

@@ -187,7 +187,8 @@ final class TenureLockProviderTest {
   @Test
   void anOutageIsAnErrorAndNotALockOfAnother() {
     var impatient =
-        new TenureLockProvider(CLUSTER.client(client -> client.timeout(Duration.ofMillis(200))));
+        new TenureLockProvider(
+            CLUSTER.client(client -> client.timeout(Duration.ofMillis(200))), "shedlock");
     CLUSTER.fault(Fault.answer("no_leader").always());
     assertThatThrownBy(() -> impatient.lock(configuration(HOUR, NONE)))
         .isInstanceOf(LockException.class)

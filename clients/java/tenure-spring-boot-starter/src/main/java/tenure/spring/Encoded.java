@@ -1,5 +1,6 @@
 package tenure.spring;
 
+import java.util.concurrent.CompletableFuture;
 import tenure.Codec;
 import tenure.Lease;
 import tenure.Payload;
@@ -15,7 +16,7 @@ record Encoded(Codec<Object> codec, Object value, Payload payload, Throwable fai
   static Encoded of(Lease lease, Codec<Object> codec, Object value) {
     try {
       return new Encoded(codec, value, lease.encode(codec, value), null);
-    } catch (RuntimeException | StackOverflowError unencodable) {
+    } catch (RuntimeException | Error unencodable) {
       return new Encoded(codec, value, Payload.mark(unencodable), unencodable);
     }
   }
@@ -27,25 +28,41 @@ record Encoded(Codec<Object> codec, Object value, Payload payload, Throwable fai
 
   /** Records the payload, with the exceptions that {@link Lease#record} has for the value. */
   void record(Lease lease) {
-    lease.record(
-        new Codec<Object>() {
-          @Override
-          public Payload encode(Object same) {
-            if (failure instanceof RuntimeException error) {
-              throw error;
-            }
-            if (failure instanceof Error error) {
-              throw error;
-            }
-            return payload;
-          }
+    lease.record(asCodec(), value);
+  }
 
-          @Override
-          public Object decode(Payload same) {
-            return value;
-          }
-        },
-        value);
+  CompletableFuture<Object> recordAsync(Lease lease) {
+    return lease.recordAsync(asCodec(), value).thenApply(recorded -> forFirstCaller());
+  }
+
+  private Codec<Object> asCodec() {
+    return new Codec<Object>() {
+      @Override
+      public Payload encode(Object same) {
+        if (failure instanceof RuntimeException error) {
+          throw error;
+        }
+        if (failure instanceof Error error) {
+          throw error;
+        }
+        return payload;
+      }
+
+      @Override
+      public Object decode(Payload same) {
+        return value;
+      }
+    };
+  }
+
+  Object forFirstCaller() {
+    return codec.forFirstCaller(value, payload);
+  }
+
+  /** A copy of an entity would miss what the commit still changes. */
+  Object forFirstCallerBeforeCommit() {
+    Object copy = forFirstCaller();
+    return copy == value || Entities.isAnyIn(value) ? value : copy;
   }
 
   /** What a duplicate will get from the record. */

@@ -40,6 +40,7 @@ import tenure.Options;
 import tenure.ReceiptOptions;
 import tenure.internal.spring.Endings;
 import tenure.internal.spring.Libraries;
+import tenure.internal.spring.ListenerShapes;
 import tenure.internal.spring.ReceiptSettings;
 
 /** A method and its annotation. It is made when its bean is, so that a mistake stops the start. */
@@ -102,16 +103,23 @@ final class IdempotentMethod {
     checkResult(resultClass);
     codec = new ResultCodec(result.getType(), placeholders.apply(annotation.codec()), beans);
     isListener = Acknowledgments.isListener(method, beanClass);
+    ListenerShapes.check(method, beanClass, beans);
     scope = placeholders.apply(annotation.scope());
     if (scope.isBlank() || !scope.matches("[^:\\p{Cc}\\p{Cs}]{1,128}")) {
       throw new InvalidArgumentException("scope", "must have 1 to 128 characters and no ':'");
     }
     key = expression("key", annotation.key());
-    KeyPart.require(key);
     fingerprint =
         annotation.fingerprint().isEmpty()
             ? null
             : expression("fingerprint", annotation.fingerprint());
+    if (fingerprint == null && method.getParameterCount() > 0 && Variables.isConstant(key)) {
+      throw new InvalidArgumentException(
+          "key",
+          "is constant, so calls with other arguments would get the first call's result: use a"
+              + " parameter in the key, such as #order.id, or set a fingerprint");
+    }
+    KeyPart.require(key);
     String strict = placeholders.apply("${tenure.strict-results:false}");
     hasStrictResults =
         !strict.startsWith("$")

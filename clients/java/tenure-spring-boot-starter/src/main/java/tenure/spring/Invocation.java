@@ -9,7 +9,6 @@ import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInvocation;
 import tenure.CallTracker;
 import tenure.Cause;
-import tenure.FingerprintMismatchException;
 import tenure.InProgress;
 import tenure.InProgressException;
 import tenure.Lease;
@@ -19,7 +18,6 @@ import tenure.Options;
 import tenure.Replay;
 import tenure.Tenure;
 import tenure.TransactionBody;
-import tenure.internal.spring.ObservedCalls;
 
 /** One call of an {@link Idempotent} method. */
 record Invocation(
@@ -33,9 +31,6 @@ record Invocation(
       return deduplicate(client);
     } catch (Throwable thrown) {
       tracker.endWithError(thrown);
-      if (thrown instanceof FingerprintMismatchException) {
-        ObservedCalls.mismatched(target.getArguments(), thrown);
-      }
       throw thrown;
     }
   }
@@ -58,7 +53,6 @@ record Invocation(
     if (leased instanceof InProgress held) {
       throw new InProgressException(held);
     }
-    ObservedCalls.replayed(target.getArguments());
     return duplicate(() -> ((Replay) leased).value(method.codec));
   }
 
@@ -136,14 +130,15 @@ record Invocation(
       return value;
     }
     if (!method.returnsFuture) {
-      lease.record(method.codec, value);
-      return value;
+      Encoded result = Encoded.of(lease, method.codec, value);
+      result.record(lease);
+      return result.forFirstCaller();
     }
     return eventual(value)
         .handle(
             (result, thrown) ->
                 thrown == null
-                    ? lease.recordAsync(method.codec, result).thenApply(recorded -> result)
+                    ? Encoded.of(lease, method.codec, result).recordAsync(lease)
                     : lease
                         .endAsync(Cause.of(thrown))
                         .thenCompose(ended -> CompletableFuture.failedFuture(thrown)))
@@ -158,12 +153,14 @@ record Invocation(
       if (swallowed.isPresent() && !method.returnsFuture) {
         throw swallowed.get();
       }
-      uncommitted.returned(
-          eventual(value).thenApply(result -> Encoded.of(uncommitted.lease, method.codec, result)));
+      CompletableFuture<Encoded> encoded =
+          eventual(value).thenApply(result -> Encoded.of(uncommitted.lease, method.codec, result));
+      uncommitted.returned(encoded);
       if (acknowledgments.isNegative()) {
         uncommitted.undo();
       }
-      return value;
+      CompletableFuture<Object> first = encoded.thenApply(Encoded::forFirstCallerBeforeCommit);
+      return method.returnsFuture ? first : first.join();
     } catch (Throwable thrown) {
       uncommitted.returned(CompletableFuture.failedFuture(thrown));
       throw thrown;

@@ -42,6 +42,11 @@ final class ResultCodec implements Codec<Object> {
     return value == null ? null : signed(named(name).encodeChecked(value));
   }
 
+  @Override
+  public Object forFirstCaller(Object value, Payload stored) {
+    return named(name).forFirstCaller(value, stored);
+  }
+
   private Payload signed(Payload payload) {
     if (payload == null || name.isEmpty()) {
       return payload;

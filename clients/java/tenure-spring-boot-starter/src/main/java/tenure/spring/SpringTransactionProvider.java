@@ -43,6 +43,11 @@ public final class SpringTransactionProvider implements TransactionProvider {
   }
 
   @Override
+  public Runnable watchLoadedEntities() {
+    return AmbientTransaction.watchLoadedEntities();
+  }
+
+  @Override
   public boolean whenEnded(String scope, Consumer<Boolean> report) {
     boolean isActive =
         TransactionSynchronizationManager.isActualTransactionActive()

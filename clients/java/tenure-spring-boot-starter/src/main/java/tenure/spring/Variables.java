@@ -4,8 +4,11 @@ import java.util.Arrays;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.stream.IntStream;
 import org.springframework.expression.Expression;
 import org.springframework.expression.spel.SpelNode;
+import org.springframework.expression.spel.ast.Literal;
+import org.springframework.expression.spel.ast.Operator;
 import org.springframework.expression.spel.ast.VariableReference;
 import org.springframework.expression.spel.standard.SpelExpression;
 import tenure.InvalidArgumentException;
@@ -42,5 +45,18 @@ final class Variables {
     for (int i = 0; i < node.getChildCount(); i++) {
       check(field, node.getChild(i), known, hint);
     }
+  }
+
+  /** Whether the expression only combines literals. A bean or a method may give any value. */
+  static boolean isConstant(Expression expression) {
+    return isConstant(((SpelExpression) expression).getAST());
+  }
+
+  private static boolean isConstant(SpelNode node) {
+    return node instanceof Literal
+        || (node instanceof Operator
+            && IntStream.range(0, node.getChildCount())
+                .mapToObj(node::getChild)
+                .allMatch(Variables::isConstant));
   }
 }

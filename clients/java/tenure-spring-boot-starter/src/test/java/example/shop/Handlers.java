@@ -22,12 +22,14 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.atomic.AtomicInteger;
+import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.core.io.FileSystemResource;
 import org.springframework.http.HttpStatus;
 import org.springframework.http.ResponseEntity;
 import org.springframework.web.bind.annotation.ExceptionHandler;
 import org.springframework.web.bind.annotation.PathVariable;
 import org.springframework.web.bind.annotation.PutMapping;
+import org.springframework.web.bind.annotation.RequestAttribute;
 import org.springframework.web.bind.annotation.RequestBody;
 import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.bind.annotation.RequestParam;
@@ -37,6 +39,8 @@ import org.springframework.web.multipart.MultipartFile;
 import org.springframework.web.server.ResponseStatusException;
 import org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter;
 import org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody;
+import tenure.Lease;
+import tenure.Tenure;
 import tenure.UnsureException;
 import tenure.spring.web.IdempotencyFilter;
 import tenure.spring.web.IdempotentEndpoint;
@@ -49,6 +53,8 @@ public class Handlers {
 
   /** Each finishes a handler that waits. */
   public final BlockingQueue<Runnable> waiting = new LinkedBlockingQueue<>();
+
+  @Autowired private Tenure client;
 
   private <T> T ran(T result) {
     runs.incrementAndGet();
@@ -168,6 +174,11 @@ public class Handlers {
   @RequestMapping("/form")
   String form(@RequestParam List<String> a, @RequestParam String b) {
     return ran(a + b);
+  }
+
+  @RequestMapping(path = "/carts/{id}", params = "pay")
+  String holder(@RequestParam String pay, @RequestAttribute(IdempotencyFilter.LEASE) Lease lease) {
+    return ran(client.get(lease.name()).orElseThrow().holder() + ": " + pay);
   }
 
   @RequestMapping("/upload")

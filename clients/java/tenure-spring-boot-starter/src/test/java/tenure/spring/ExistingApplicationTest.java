@@ -216,7 +216,7 @@ final class ExistingApplicationTest extends InStore {
                     ? new JpaTransactionManager(
                         ((JpaTransactionManager) manager).getEntityManagerFactory())
                     : new JdbcTransactionManager(pool))
-        .withPropertyValues("tenure.idempotency.receipt=true")
+        .withPropertyValues("tenure.idempotency.service=shop", "tenure.idempotency.receipt=true")
         .run(
             context -> {
               var bean = context.getBean(PlatformTransactionManager.class);
@@ -251,7 +251,7 @@ final class ExistingApplicationTest extends InStore {
   void aWatchedManagerCanBeProxiedByItsClass() {
     application
         .withBean(PlatformTransactionManager.class, () -> new JdbcTransactionManager(pool))
-        .withPropertyValues("tenure.idempotency.receipt=true")
+        .withPropertyValues("tenure.idempotency.service=shop", "tenure.idempotency.receipt=true")
         .run(
             context -> {
               var proxies = new ProxyFactory(context.getBean(PlatformTransactionManager.class));

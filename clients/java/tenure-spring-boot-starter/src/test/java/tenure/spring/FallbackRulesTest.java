@@ -4,9 +4,11 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.assertj.core.api.Assertions.catchThrowable;
 import static org.awaitility.Awaitility.await;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.isActualTransactionActive;
 import static tenure.spring.InShop.CLUSTER;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
@@ -41,6 +43,34 @@ final class FallbackRulesTest extends InStore {
             .build();
     filter = filter(own).fallback(true).build();
     CLUSTER.fault(Fault.answer("no_leader").always());
+  }
+
+  @Test
+  void aPathWithoutItsReceiptHoldsNoTransactionAndNeverFallsBack() throws Exception {
+    beginOutage(Duration.ofMillis(200));
+    var excluding = filter(own).fallback(true).receiptExclude(List.of("/carts/*/pay")).build();
+    var checkout = request(key);
+    checkout.setRequestURI("/carts/7/pay");
+    assertThat(send(excluding, checkout, lease -> "ran")).startsWith("503");
+    assertThat(send(excluding, request(key + 1), Lease::isFallback)).isEqualTo("200 true");
+
+    CLUSTER.clearFaults();
+    excluding = filter(client).receiptExclude(List.of("/carts/*/pay")).build();
+    for (int sends = 0; sends < 2; sends++) {
+      checkout = request(key + 2);
+      checkout.setRequestURI("/carts/7/pay");
+      assertThat(
+              send(
+                  excluding,
+                  checkout,
+                  lease -> purchases.add(key) > 0 && isActualTransactionActive()))
+          .isEqualTo("200 false");
+    }
+    assertThat(rows()).isOne();
+    assertThat(send(excluding, request(key + 3), lease -> isActualTransactionActive()))
+        .isEqualTo("200 true");
+    assertThatThrownBy(() -> filter(client).receiptExclude(List.of("pay")))
+        .hasMessageContaining("takes paths");
   }
 
   private void occupyTheOnlySlot() {

@@ -409,7 +409,7 @@ final class IdempotentTest extends InShop {
   @Test
   void aMapWithATypedValueIsStoredAndCounted(@Autowired MeterRegistry meters) {
     for (Object part : List.of(UUID.randomUUID(), Instant.EPOCH)) {
-      assertThat(actions.details(key + part, part)).containsEntry("part", part);
+      assertThat(actions.details(key + part, part)).containsEntry("part", part.toString());
       assertThat(actions.details(key + part, "again")).containsEntry("part", part.toString());
     }
     assertThat(

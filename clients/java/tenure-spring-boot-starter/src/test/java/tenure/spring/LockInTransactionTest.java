@@ -102,15 +102,39 @@ final class LockInTransactionTest extends InTransactions {
   }
 
   @Test
-  void anAsyncCallDoesNotWaitForItsCallersLockForever() {
+  void aTaskDoesNotWaitForItsCallersLockForever() {
     commit(
         () -> {
           locked(() -> {});
-          assertThat(client.async().lock(name, BRIEF, lock -> CompletableFuture.completedFuture(0)))
+          assertThat(threads.submit(() -> client.lock(name, BRIEF, lock -> {})))
               .failsWithin(Duration.ofSeconds(20))
               .withThrowableThat()
               .withCauseInstanceOf(LockWaitExceededException.class);
         });
+  }
+
+  @Test
+  void anotherThreadWaitsForATransactionThatIsBusy() throws Exception {
+    Future<?> waiter =
+        new TransactionTemplate(manager)
+            .execute(
+                status -> {
+                  locked(() -> {});
+                  Future<?> started = threads.submit(() -> client.lock(name, BRIEF, lock -> {}));
+                  db.execute("select pg_sleep(3)");
+                  return started;
+                });
+    waiter.get();
+  }
+
+  @Test
+  void anAsyncLockIsRefusedInAWritingTransaction() {
+    Runnable call =
+        () -> client.async().lock(name, BRIEF, lock -> CompletableFuture.completedFuture(0)).join();
+    commit(() -> assertFails("lock_in_transaction", call));
+    var readOnly = new TransactionTemplate(manager);
+    readOnly.setReadOnly(true);
+    readOnly.executeWithoutResult(status -> call.run());
   }
 
   @Test

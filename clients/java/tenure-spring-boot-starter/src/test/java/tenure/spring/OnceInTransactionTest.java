@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.sql.SQLException;
 import java.util.List;
+import java.util.function.Supplier;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -15,6 +16,8 @@ import org.springframework.transaction.support.TransactionTemplate;
 import tenure.Codec;
 import tenure.FingerprintMismatchException;
 import tenure.InProgressException;
+import tenure.ItemOutcome;
+import tenure.ItemOutcome.Status;
 import tenure.Items;
 import tenure.Lease;
 import tenure.Name;
@@ -108,6 +111,33 @@ final class OnceInTransactionTest extends InTransactions {
           assertThatThrownBy(() -> elsewhere(() -> save(JOINED)))
               .hasRootCauseInstanceOf(InProgressException.class);
         });
+    assertThat(rows()).isOne();
+  }
+
+  @Test
+  void aSecondBatchGetsThePendingResults() {
+    Supplier<List<Status>> batch =
+        () ->
+            client
+                .onceMany(
+                    Items.of(List.of(name), (Name same) -> same),
+                    Codec.json(Boolean.class),
+                    JOINED,
+                    (item, lease) -> {
+                      insert();
+                      return false;
+                    })
+                .items()
+                .stream()
+                .map(ItemOutcome::status)
+                .toList();
+    commit(
+        () -> {
+          assertThat(batch.get()).containsExactly(Status.NOT_RECORDED);
+          assertThat(batch.get()).containsExactly(Status.NOT_RECORDED);
+          assertThat(save(JOINED)).isEqualTo(new Outcome<>(false, true));
+        });
+    commit(() -> assertThat(batch.get()).containsExactly(Status.REPLAYED));
     assertThat(rows()).isOne();
   }
 

@@ -112,4 +112,20 @@ final class RequestEntitiesTest extends InTransactions {
     assertThat(respond(key, 200, () -> entities.remove(entities.find(Purchase.class, id))))
         .isEqualTo(500);
   }
+
+  @Test
+  void aMergeNeedsATransaction() throws Exception {
+    Purchase detached = entities.find(Purchase.class, purchases.add(key));
+    detached.cents = 7;
+    assertThat(
+            respond(
+                key,
+                200,
+                () ->
+                    assertThatThrownBy(() -> entities.merge(detached))
+                        .hasMessageContaining("add @Transactional")))
+        .isEqualTo(500);
+    assertThat(respond(key + 2, 200, () -> commit(() -> entities.merge(detached)))).isEqualTo(200);
+    assertThat(entities.find(Purchase.class, detached.id).cents).isEqualTo(7);
+  }
 }

@@ -10,6 +10,7 @@ import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.stream.Stream;
+import net.javacrumbs.shedlock.spring.annotation.EnableSchedulerLock;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -20,6 +21,7 @@ import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.health.contributor.HealthIndicator;
 import org.springframework.boot.health.contributor.Status;
 import org.springframework.boot.test.context.FilteredClassLoader;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.boot.test.context.runner.WebApplicationContextRunner;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
@@ -27,6 +29,7 @@ import org.springframework.core.env.MapPropertySource;
 import org.springframework.http.ResponseEntity;
 import org.springframework.test.web.servlet.MockMvc;
 import org.springframework.test.web.servlet.setup.MockMvcBuilders;
+import org.springframework.web.servlet.mvc.method.annotation.RequestMappingHandlerMapping;
 import tenure.ResultNotEncodableException;
 import tenure.Tenure;
 import tenure.spring.autoconfigure.TenureAutoConfiguration;
@@ -145,34 +148,111 @@ final class StartTest {
   }
 
   @ParameterizedTest
-  @ExtendWith(OutputCaptureExtension.class)
   @CsvSource(
       delimiter = '|',
       textBlock =
           """
-          credentail=tnr_a_secret       | tenure.credentail is unknown
-          idempotency.servce=shop       | tenure.idempotency.servce is unknown
+          credentail=tnr_a_secret       | tenure.credentail: is not a property
+          service=shop                  | tenure.service: is not a property
+          idempotency.servce=shop       | tenure.idempotency.servce: is not a property
           idempotency.url-patterns=/a/* | the filter needs tenure.idempotency.service
-          idempotency.fallback.limt=1   | tenure.idempotency.fallback.limt is unknown
+          idempotency.fallback.limt=1   | tenure.idempotency.fallback.limt: is not a property
           idempotency.fallback.limit=1  |
+          idempotency.receipt=false     |
           idempotency.service=shop      |
+          idempotency.service=false     |
           strictResults=true            |
           recordWithin=1m               |
+          years-until-sabbatical=7      |
           """)
-  void aSettingWithoutEffectIsReported(String setting, String warning, CapturedOutput log) {
+  void aSettingWithoutEffectStopsTheStart(String setting, String error) {
     application
         .withPropertyValues("tenure." + setting)
+        .run(
+            context -> {
+              if (error == null) {
+                assertThat(context).hasNotFailed();
+              } else {
+                assertThat(context)
+                    .getFailure()
+                    .hasMessageContaining(error)
+                    .hasMessageNotContaining("tnr_a_secret");
+              }
+            });
+  }
+
+  @Test
+  void aWorkerMayShareTheFiltersSettings() {
+    new ApplicationContextRunner()
+        .withConfiguration(AutoConfigurations.of(TenureAutoConfiguration.class))
+        .withPropertyValues("tenure.endpoints=127.0.0.1:1", "tenure.idempotency.service=shop")
         .run(context -> assertThat(context).hasNotFailed());
-    if (warning == null) {
-      assertThat(log).doesNotContain("ignored");
-    } else {
-      assertThat(log).contains(warning).doesNotContain("tnr_a_secret");
-    }
+  }
+
+  @Test
+  void anAnnotatedEndpointNeedsTheFilter() {
+    var annotated =
+        application
+            .withBean(RequestMappingHandlerMapping.class)
+            .withBean(ExistingApplicationTest.Annotated.class);
+    annotated.run(
+        context ->
+            assertThat(context)
+                .getFailure()
+                .hasMessageContaining("set tenure.idempotency.service"));
+    annotated
+        .withPropertyValues("tenure.idempotency.service=false")
+        .run(context -> assertThat(context).hasNotFailed());
+  }
+
+  @EnableSchedulerLock(defaultLockAtMostFor = "1m")
+  static class Scheduling {}
+
+  @Test
+  void shedLockNeedsAScope() {
+    application
+        .withUserConfiguration(Scheduling.class)
+        .run(
+            context ->
+                assertThat(context).getFailure().hasStackTraceContaining("\"shedlock\" keeps"));
+  }
+
+  static class Constant {
+    @Idempotent(scope = "s", key = "'order' + 'Id'")
+    void run(String orderId) {}
+  }
+
+  static class RightlyConstant {
+    @Idempotent(scope = "s", key = "'seed'")
+    void seed() {}
+
+    @Idempotent(scope = "s", key = "'import'", fingerprint = "#file")
+    void load(String file) {}
+
+    @Idempotent(scope = "s", key = "'day-' + T(java.time.LocalDate).now()")
+    void report(String recipient) {}
+  }
+
+  @Test
+  void aKeyNeedNotNameAParameter() {
+    application.withBean(RightlyConstant.class).run(context -> assertThat(context).hasNotFailed());
+  }
+
+  @Test
+  void theFirstCallerOfAPlainMapGetsTheDecodedValue() {
+    UUID id = UUID.randomUUID();
+    application
+        .withBean(Details.class)
+        .run(
+            context ->
+                assertThat(context.getBean(Details.class).run(id))
+                    .containsEntry("id", id.toString()));
   }
 
   static Stream<Arguments> mistakes() {
     return Stream.of(
         Arguments.of(Typo.class, "Typo.run: key: names #idd, which is not a parameter"),
+        Arguments.of(Constant.class, "key: is constant"),
         Arguments.of(NoCodec.class, "must be a tenure.Codec or"),
         Arguments.of(NoManager.class, "NoManager.run: No qualifying bean"),
         Arguments.of(LateReceipt.class, "a future may outlive the transaction"),

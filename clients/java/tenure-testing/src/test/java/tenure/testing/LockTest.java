@@ -54,7 +54,7 @@ class LockTest {
   }
 
   @Test
-  void aLossThatOnlyTheReleaseRevealsIsAnErrorOrAWarning(Tenure tenure) {
+  void aLossThatOnlyTheReleaseRevealsIsAnError(Tenure tenure) {
     assertThatThrownBy(() -> tenure.lock(NAME, lock -> tenure.release(NAME, lock.token())))
         .isInstanceOf(LeaseLostException.class);
 
@@ -62,15 +62,16 @@ class LockTest {
     Logger log = Logger.getLogger("tenure");
     log.setFilter(entry -> warnings.add(entry.getMessage()));
     try {
-      assertThat(
-              tenure.<String, RuntimeException>withLease(
-                  NAME,
-                  Options.defaults(),
-                  lease -> {
-                    tenure.release(NAME, lease.token());
-                    return "done";
-                  }))
-          .isEqualTo("done");
+      assertThatThrownBy(
+              () ->
+                  tenure.withLease(
+                      NAME,
+                      Options.defaults(),
+                      lease -> {
+                        tenure.release(NAME, lease.token());
+                        return "done";
+                      }))
+          .isInstanceOf(LeaseLostException.class);
       tenure.withLease(
           NAME, Options.defaults(), lease -> tenure.complete(NAME, lease.token(), null));
     } finally {

@@ -40,6 +40,14 @@ public interface TransactionProvider {
     return false;
   }
 
+  /**
+   * Refuses stale writes of entities while a lock is held. Call it when the lock has been granted,
+   * and run the result after the block.
+   */
+  default Runnable watchLoadedEntities() {
+    return () -> {};
+  }
+
   /** Reports later, on this thread, whether its transaction has committed. False if it has none. */
   default boolean whenEnded(String scope, Consumer<Boolean> report) {
     return false;

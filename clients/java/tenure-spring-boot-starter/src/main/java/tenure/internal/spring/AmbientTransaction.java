@@ -48,6 +48,20 @@ public final class AmbientTransaction {
         .orElseGet(AmbientTransaction::isUnsynchronized);
   }
 
+  /** The watch lasts as long as the lock, because Hibernate may write only at the commit. */
+  public static Runnable watchLoadedEntities() {
+    if (!Libraries.HAS_HIBERNATE || !PersistenceContexts.isAnyOpen()) {
+      return () -> {};
+    }
+    Runnable end = PersistenceContexts.watchStaleWrites();
+    Optional<OpenTransaction> holder = open().filter(it -> it.mayWrite() && !it.isOfTest());
+    if (holder.isEmpty()) {
+      return end;
+    }
+    var unused = holder.get().enlist(() -> {}, end);
+    return () -> {};
+  }
+
   /** A template's own transaction has no name, and a test's has that of the test. */
   private static boolean isOfTest() {
     return HAS_TESTS

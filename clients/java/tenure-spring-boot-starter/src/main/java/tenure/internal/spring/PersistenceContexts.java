@@ -1,6 +1,8 @@
 package tenure.internal.spring;
 
 import jakarta.persistence.EntityManager;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
 import org.springframework.orm.jpa.EntityManagerFactoryInfo;
 import org.springframework.orm.jpa.EntityManagerHolder;
@@ -12,12 +14,7 @@ final class PersistenceContexts {
   private PersistenceContexts() {}
 
   static boolean isAnyOpen() {
-    for (Object resource : resources().values()) {
-      if (resource instanceof EntityManagerHolder) {
-        return true;
-      }
-    }
-    return false;
+    return !holders().isEmpty();
   }
 
   static void flush() {
@@ -41,9 +38,8 @@ final class PersistenceContexts {
   /** JPA marks its transaction after any persistence error, and a savepoint does not undo that. */
   static boolean isRollbackOnly() {
     try {
-      for (Object resource : resources().values()) {
-        if (resource instanceof EntityManagerHolder holder
-            && holder.isSynchronizedWithTransaction()
+      for (EntityManagerHolder holder : holders()) {
+        if (holder.isSynchronizedWithTransaction()
             && holder.getEntityManager().getTransaction().isActive()
             && holder.getEntityManager().getTransaction().getRollbackOnly()) {
           return true;
@@ -56,10 +52,8 @@ final class PersistenceContexts {
   }
 
   static boolean mayHaveChanges() {
-    for (Object resource : resources().values()) {
-      if (resource instanceof EntityManagerHolder holder
-          && (!Libraries.HAS_HIBERNATE
-              || SessionSnapshot.mayHaveChanges(holder.getEntityManager()))) {
+    for (EntityManagerHolder holder : holders()) {
+      if (!Libraries.HAS_HIBERNATE || SessionSnapshot.mayHaveChanges(holder.getEntityManager())) {
         return true;
       }
     }
@@ -67,28 +61,34 @@ final class PersistenceContexts {
   }
 
   static boolean awaitsCommit() {
-    for (Object resource : resources().values()) {
-      if (resource instanceof EntityManagerHolder holder
-          && Libraries.HAS_HIBERNATE
-          && HibernateQueue.awaitsCommit(holder.getEntityManager())) {
+    for (EntityManagerHolder holder : holders()) {
+      if (Libraries.HAS_HIBERNATE && HibernateQueue.awaitsCommit(holder.getEntityManager())) {
         return true;
       }
     }
     return false;
   }
 
+  /** Needs Hibernate. The result ends the watch. */
+  static Runnable watchStaleWrites() {
+    List<Runnable> ends = new ArrayList<>();
+    for (EntityManagerHolder holder : holders()) {
+      ends.add(StaleEntities.watch(holder.getEntityManager()));
+    }
+    return () -> ends.forEach(Runnable::run);
+  }
+
   static void clear() {
-    for (Object resource : resources().values()) {
-      if (resource instanceof EntityManagerHolder holder
-          && holder.isSynchronizedWithTransaction()) {
+    for (EntityManagerHolder holder : holders()) {
+      if (holder.isSynchronizedWithTransaction()) {
         holder.getEntityManager().clear();
       }
     }
   }
 
   static void setRollbackOnly() {
-    for (Object resource : resources().values()) {
-      if (resource instanceof EntityManagerHolder holder && isJoined(holder)) {
+    for (EntityManagerHolder holder : holders()) {
+      if (isJoined(holder)) {
         holder.getEntityManager().getTransaction().setRollbackOnly();
       }
     }
@@ -98,9 +98,8 @@ final class PersistenceContexts {
    * In a plain JDBC transaction, Spring lets an entity manager take changes that it never writes.
    */
   static void checkUnused() {
-    for (Object resource : resources().values()) {
-      if (resource instanceof EntityManagerHolder holder
-          && holder.isSynchronizedWithTransaction()
+    for (EntityManagerHolder holder : holders()) {
+      if (holder.isSynchronizedWithTransaction()
           && !holder.getEntityManager().isJoinedToTransaction()) {
         throw new IllegalStateException(
             "a receipt's body has used JPA outside a JPA transaction: make its caller"
@@ -114,6 +113,17 @@ final class PersistenceContexts {
     EntityManager entities = holder.getEntityManager();
     return entities.isJoinedToTransaction()
         || (entities.getDelegate() instanceof EntityManager real && real.isJoinedToTransaction());
+  }
+
+  /** No lambda names JPA's classes, which may be absent. */
+  private static List<EntityManagerHolder> holders() {
+    List<EntityManagerHolder> holders = new ArrayList<>();
+    for (Object resource : resources().values()) {
+      if (resource instanceof EntityManagerHolder holder) {
+        holders.add(holder);
+      }
+    }
+    return holders;
   }
 
   private static Map<Object, Object> resources() {

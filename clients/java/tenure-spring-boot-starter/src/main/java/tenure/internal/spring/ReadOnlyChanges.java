@@ -100,6 +100,6 @@ final class ReadOnlyChanges {
     TransactionGuard.warnOnce(
         method,
         "is read-only but leaves entities changed, and the receipt's transaction commits them:"
-            + " change copies, or use propagation REQUIRES_NEW");
+            + " change copies, or give the read-only method propagation REQUIRES_NEW");
   }
 }

@@ -73,8 +73,8 @@ public final class RequestTransaction {
     if (failure == null && needsJpaCommit && PersistenceContexts.isRollbackOnly()) {
       return Optional.of(
           "Hibernate cannot separate the audit rows, cache entries or listeners of a transaction"
-              + " that has committed from those of one that has rolled back: use propagation"
-              + " REQUIRES_NEW for one of them, or @IdempotentEndpoint(receipt = \"false\")");
+              + " that has committed from those of one that has rolled back: use"
+              + " @IdempotentEndpoint(receipt = \"false\")");
     }
     return Optional.ofNullable(failure);
   }
@@ -111,9 +111,8 @@ public final class RequestTransaction {
   void begin(DefaultTransactionStatus status) {
     if (!status.isReadOnly() && PersistenceContexts.isRollbackOnly()) {
       throw refuse(
-          "JPA cannot write in a request's transaction after a persistence error: use propagation"
-              + " REQUIRES_NEW for the write that may fail, or @IdempotentEndpoint(receipt ="
-              + " \"false\")");
+          "JPA cannot write in a request's transaction after a persistence error: avoid the error,"
+              + " as with ON CONFLICT, or use @IdempotentEndpoint(receipt = \"false\")");
     }
     close();
     try {

@@ -200,16 +200,36 @@ public final class TransactionGuard implements TransactionSynchronization {
   /** A {@linkplain WatchedManagers watched manager} has begun or joined a transaction. */
   static void began(DefaultTransactionStatus transaction, TransactionDefinition wanted) {
     TransactionGuard guard = joinedBy(transaction);
-    if (guard == null) {
-      return;
-    }
     // The definition of an annotated method is checked by its advice.
-    if (!(wanted instanceof TransactionAttribute)) {
+    if (guard != null && !(wanted instanceof TransactionAttribute)) {
       guard.checkIsolation("a TransactionTemplate", wanted.getIsolationLevel());
     }
-    // Without the receipt, SUPPORTS would not have begun a transaction.
-    if (wanted.getPropagationBehavior() != TransactionDefinition.PROPAGATION_SUPPORTS) {
+    if (transaction.hasTransaction() && NestedBegin.is(transaction.getTransaction())) {
+      transaction.createAndHoldSavepoint();
+    } else if (guard == null) {
+      watchIfSeparate(transaction);
+    } else if (wanted.getPropagationBehavior() != TransactionDefinition.PROPAGATION_SUPPORTS) {
+      // Without the receipt, SUPPORTS would not have begun a transaction.
       guard.beginOutermost(transaction);
+    }
+  }
+
+  private static void watchIfSeparate(DefaultTransactionStatus transaction) {
+    TransactionGuard guard = CURRENT.get();
+    if (guard != null
+        && guard.request != null
+        && transaction.isNewTransaction()
+        && transaction.isNewSynchronization()
+        && !transaction.isReadOnly()
+        && guard.isOnOwnDataSource(transaction)) {
+      TransactionSynchronizationManager.registerSynchronization(
+          new SeparateTransaction(guard.request, guard.holder.get()));
+    }
+  }
+
+  static void merging(Object session) {
+    if (isInRequest() && CURRENT.get().unsaved != null) {
+      CURRENT.get().unsaved.checkMerge(session);
     }
   }
 
@@ -292,13 +312,17 @@ public final class TransactionGuard implements TransactionSynchronization {
     TransactionGuard guard = CURRENT.get();
     return guard != null
             && !guard.isSuspended
-            && transaction.hasTransaction()
-            && !transaction.isNewTransaction()
-            && transaction.getTransaction() instanceof JdbcTransactionObjectSupport joined
-            && joined.hasConnectionHolder()
-            && joined.getConnectionHolder() == guard.holder.get()
+            && (!transaction.isNewTransaction() || transaction.isNested())
+            && guard.isOnOwnDataSource(transaction)
         ? guard
         : null;
+  }
+
+  private boolean isOnOwnDataSource(DefaultTransactionStatus transaction) {
+    return transaction.hasTransaction()
+        && transaction.getTransaction() instanceof JdbcTransactionObjectSupport joined
+        && joined.hasConnectionHolder()
+        && joined.getConnectionHolder() == holder.get();
   }
 
   static void runJoined(ConnectionHolder joined, Runnable body) {
@@ -364,8 +388,10 @@ public final class TransactionGuard implements TransactionSynchronization {
 
   private Object proceed(MethodInvocation call, TransactionAttribute wanted) throws Throwable {
     if (isSuspended) {
+      // A request refuses such a write on its own data source.
       if (!wanted.isReadOnly()
-          && TransactionAspectSupport.currentTransactionStatus().isNewTransaction()) {
+          && TransactionAspectSupport.currentTransactionStatus().isNewTransaction()
+          && (request == null || holder.get() == null)) {
         warnOnce(
             call.getMethod(),
             "has a transaction of its own, so the receipt does not cover its writes");

@@ -17,6 +17,8 @@ import tenure.InvalidArgumentException;
  * never between them. Whatever is left at the end of the request is discarded.
  */
 final class UnsavedChanges {
+  private static final String BARE_WRITE =
+      "its handler has called persist, merge or remove outside a transaction: add @Transactional";
 
   private final EntityManager entities;
   private final FlushModeType flushMode;
@@ -33,6 +35,9 @@ final class UnsavedChanges {
     entities =
         ((EntityManagerHolder) TransactionSynchronizationManager.getResource(factory))
             .getEntityManager();
+    if (Libraries.HAS_HIBERNATE) {
+      BareMerges.watch(entities);
+    }
     flushMode = entities.getFlushMode();
     entities.setFlushMode(FlushModeType.COMMIT);
   }
@@ -126,8 +131,13 @@ final class UnsavedChanges {
   /** Without a key, Spring would have refused the call. */
   private void refuseBareWrite() {
     if (Libraries.HAS_HIBERNATE && HibernateQueue.hasInsertOrDelete(entities)) {
-      throw request.refuse(
-          "its handler has called persist or remove outside a transaction: add @Transactional");
+      throw request.refuse(BARE_WRITE);
+    }
+  }
+
+  void checkMerge(Object session) {
+    if (outermost == null && entities.getDelegate() == session) {
+      throw request.refuse(BARE_WRITE);
     }
   }
 

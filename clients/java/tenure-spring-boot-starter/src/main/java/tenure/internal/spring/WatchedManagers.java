@@ -112,6 +112,34 @@ public final class WatchedManagers {
   /** Not final, like its siblings, because other post-processors may proxy the class. */
   public static class Plain extends DataSourceTransactionManager {
     @Override
+    protected boolean useSavepointForNestedTransaction() {
+      return !NestedBegin.isWanted();
+    }
+
+    @Override
+    protected void doBegin(Object transaction, TransactionDefinition definition) {
+      if (!NestedBegin.begins(transaction, isExistingTransaction(transaction), definition)) {
+        super.doBegin(transaction, definition);
+      }
+    }
+
+    @Override
+    protected void doRollback(DefaultTransactionStatus status) {
+      if (NestedBegin.is(status.getTransaction())) {
+        doSetRollbackOnly(status);
+      } else {
+        super.doRollback(status);
+      }
+    }
+
+    @Override
+    protected void doCleanupAfterCompletion(Object transaction) {
+      if (!NestedBegin.is(transaction)) {
+        super.doCleanupAfterCompletion(transaction);
+      }
+    }
+
+    @Override
     protected void prepareSynchronization(
         DefaultTransactionStatus status, TransactionDefinition definition) {
       super.prepareSynchronization(status, definition);
@@ -134,6 +162,34 @@ public final class WatchedManagers {
 
   /** A watched {@link JdbcTransactionManager}. */
   public static class Jdbc extends JdbcTransactionManager {
+    @Override
+    protected boolean useSavepointForNestedTransaction() {
+      return !NestedBegin.isWanted();
+    }
+
+    @Override
+    protected void doBegin(Object transaction, TransactionDefinition definition) {
+      if (!NestedBegin.begins(transaction, isExistingTransaction(transaction), definition)) {
+        super.doBegin(transaction, definition);
+      }
+    }
+
+    @Override
+    protected void doRollback(DefaultTransactionStatus status) {
+      if (NestedBegin.is(status.getTransaction())) {
+        doSetRollbackOnly(status);
+      } else {
+        super.doRollback(status);
+      }
+    }
+
+    @Override
+    protected void doCleanupAfterCompletion(Object transaction) {
+      if (!NestedBegin.is(transaction)) {
+        super.doCleanupAfterCompletion(transaction);
+      }
+    }
+
     @Override
     protected void prepareSynchronization(
         DefaultTransactionStatus status, TransactionDefinition definition) {

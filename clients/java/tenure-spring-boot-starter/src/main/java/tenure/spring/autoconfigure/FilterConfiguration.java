@@ -38,6 +38,7 @@ final class FilterConfiguration {
             .optional(settings.optional())
             .strict(settings.strict())
             .allowAnonymous(settings.allowAnonymous())
+            .anyHost(settings.anyHost())
             .returnEarly(settings.returnEarly())
             .receipt(settings.receipt())
             .receiptOptions(
@@ -48,6 +49,7 @@ final class FilterConfiguration {
             .transactionManager(() -> transactionManager(managers));
     Given.apply("idempotency.header", settings.header(), filter::header);
     Given.apply("idempotency.exclude", settings.exclude(), filter::exclude);
+    Given.apply("idempotency.receipt-exclude", settings.receiptExclude(), filter::receiptExclude);
     Given.apply(
         "idempotency.disconnect-timeout", settings.disconnectTimeout(), filter::disconnectTimeout);
     Given.apply("idempotency.on-error", settings.onError(), filter::onError);

@@ -42,8 +42,9 @@ final class MetricsConfiguration {
   @Bean
   IdempotencyFilterCustomizer tenureRequestCounter() {
     return filter ->
-        filter.listener(
-            outcome -> meters.counter("tenure.requests", "outcome", outcome).increment());
+        filter.routeListener(
+            (route, outcome) ->
+                meters.counter("tenure.requests", "outcome", outcome, "route", route).increment());
   }
 
   private static String tagOf(String scope) {
@@ -56,9 +57,11 @@ final class MetricsConfiguration {
     meters.timer("tenure.client.wait.duration", tags).record(call.waitDuration());
     call.actionDuration()
         .ifPresent(time -> meters.timer("tenure.client.action.duration", tags).record(time));
-    // Prometheus needs the same tags on each series of a meter, so false is not left out.
+    // Prometheus needs the same tags on each series of a meter, so false and an empty route are not
+    // left out.
     Tags outcome =
         tags.and("tenure.outcome", call.outcome())
+            .and("route", call.route())
             .and("tenure.took_over", Boolean.toString(call.tookOver()));
     meters.counter("tenure.client.calls", outcome).increment();
   }

@@ -88,8 +88,9 @@ public record TenureProperties(
    *     1MB.
    * @param runningLimit Maximum number of deduplicated requests that run or wait at a time. By
    *     default, 1024.
-   * @param unstoredHeaders Response headers that are not stored or replayed. Any list, even an
-   *     empty one, replaces the default, Set-Cookie.
+   * @param unstoredHeaders Response headers that are not stored or replayed. Set-Cookie is always
+   *     among them.
+   * @param anyHost Whether a response is also replayed under another host name.
    * @param header Name of the header with the key.
    * @param allowAnonymous Whether a request without a principal passes through unprotected, instead
    *     of being refused.
@@ -99,6 +100,8 @@ public record TenureProperties(
    * @param onError How the lease ends after an exception, a 429, or a 5xx other than 504.
    * @param returnEarly Whether a response is sent before it is recorded.
    * @param receipt Whether each handler runs in a SQL transaction that also stores its response.
+   * @param receiptExclude Paths whose requests are deduplicated without that transaction, and never
+   *     fall back. An asterisk matches any characters.
    * @param isolation Isolation level of a request's transaction.
    * @param rollbackOnError Whether a request rolls back if an exception handler turns its exception
    *     into a success.
@@ -124,6 +127,7 @@ public record TenureProperties(
       DataSize responseLimit,
       Integer runningLimit,
       List<String> unstoredHeaders,
+      @DefaultValue("false") Boolean anyHost,
       @DefaultValue("Idempotency-Key") String header,
       @DefaultValue("false") Boolean allowAnonymous,
       List<String> exclude,
@@ -131,6 +135,7 @@ public record TenureProperties(
       Ending onError,
       @DefaultValue("false") Boolean returnEarly,
       @DefaultValue("false") Boolean receipt,
+      List<String> receiptExclude,
       @DefaultValue("default") Isolation isolation,
       @DefaultValue("true") Boolean rollbackOnError,
       @DefaultValue("true") Boolean discardUnsavedChanges,
@@ -164,7 +169,8 @@ public record TenureProperties(
   /**
    * The {@code tenure.shedlock.*} properties, for the ShedLock provider.
    *
-   * @param scope Namespace in the cluster under which the locks are stored.
+   * @param scope Namespace in the cluster under which the locks are stored. It is required, and
+   *     each service needs its own.
    */
-  public record Shedlock(@DefaultValue("shedlock") String scope) {}
+  public record Shedlock(String scope) {}
 }

@@ -5,15 +5,10 @@ import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.core.MethodIntrospector;
-import org.springframework.core.annotation.AnnotatedElementUtils;
-import org.springframework.core.annotation.MergedAnnotations;
-import org.springframework.core.annotation.MergedAnnotations.SearchStrategy;
-import org.springframework.kafka.annotation.KafkaHandler;
-import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.listener.MessageListenerContainer;
-import org.springframework.scheduling.annotation.Async;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils.MethodFilter;
+import tenure.internal.spring.ListenerShapes;
 
 /** Warns of the Kafka listeners whose failures never reach an error handler of the starter. */
 final class UnprotectedListeners {
@@ -49,23 +44,15 @@ final class UnprotectedListeners {
   }
 
   private static Iterable<Method> asyncListeners(Class<?> type) {
-    boolean isAllAsync = AnnotatedElementUtils.hasAnnotation(type, Async.class);
-    MethodFilter isUnprotected =
-        method -> {
-          var annotations = MergedAnnotations.from(method, SearchStrategy.TYPE_HIERARCHY);
-          return method.getReturnType() == void.class
-              && (isAllAsync || annotations.isPresent(Async.class))
-              && (annotations.isPresent(KafkaListener.class)
-                  || annotations.isPresent(KafkaHandler.class));
-        };
+    MethodFilter isUnprotected = method -> ListenerShapes.isVoidAsync(method, type);
     return MethodIntrospector.selectMethods(type, isUnprotected);
   }
 
   private static void warn(String listener, String orElse) {
     LOG.warn(
         listener
-            + " gets no redelivery, so with @Idempotent or once it loses records while a key is"
-            + " held or Tenure is unavailable: use Tenure.consume"
+            + " gets no redelivery, so if it calls once or an @Idempotent method, it loses records"
+            + " while a key is held or Tenure is unavailable: use Tenure.consume"
             + orElse);
   }
 }

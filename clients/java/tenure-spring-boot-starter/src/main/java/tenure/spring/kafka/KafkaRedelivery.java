@@ -7,8 +7,9 @@ import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.kafka.listener.AbstractMessageListenerContainer;
-import org.springframework.kafka.listener.AfterRollbackProcessor;
+import org.springframework.kafka.listener.BatchInterceptor;
 import org.springframework.kafka.listener.CommonErrorHandler;
+import org.springframework.kafka.listener.CompositeBatchInterceptor;
 import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.DelegatingMessageListener;
@@ -40,11 +41,9 @@ import tenure.InvalidArgumentException;
  *
  * <p>A listener that sends replies sends none for a duplicate whose stored result is unreadable.
  *
- * <p>A batch listener should throw a {@code BatchListenerFailedException} that names the failed
- * record. Otherwise a fingerprint mismatch does not say which record has failed, and the starter
- * looks for that record. It can find the record only if you pass each record, key or value unparsed
- * to an idempotent method, and the earlier calls have committed. Otherwise it logs an error with
- * the batch's offsets.
+ * <p>If a batch listener throws a permanent error of the client, such as a fingerprint mismatch,
+ * and names no record, the batch is delivered again one record at a time, so that only that record
+ * fails. With container transactions, this needs {@code interceptBeforeTx}, which is on by default.
  */
 public final class KafkaRedelivery {
   private static final Log LOG = LogFactory.getLog(KafkaRedelivery.class);
@@ -65,7 +64,7 @@ public final class KafkaRedelivery {
   /**
    * Makes a listener container that you created yourself redeliver a record while another consumer
    * holds its key, or the cluster is unreachable. Call this method after you set the container's
-   * error handler, and before you start the container.
+   * error handler and batch interceptor, and before you start the container.
    */
   @SuppressWarnings(
       "removal") // Containers still honour the older way to name a transaction manager.
@@ -75,17 +74,44 @@ public final class KafkaRedelivery {
     boolean isTransactional =
         properties.getKafkaAwareTransactionManager() != null
             || properties.getTransactionManager() != null;
-    if (!(handler instanceof RedeliveringErrorHandler)) {
-      applyToListener(container, isTransactional);
+    boolean hasErrorHandler =
+        handler == null ? isTransactional : handler instanceof RedeliveringErrorHandler;
+    boolean hasProcessor =
+        !isTransactional
+            || container.getAfterRollbackProcessor() instanceof RedeliveringRollbackProcessor;
+    if (hasErrorHandler && hasProcessor) {
+      return;
     }
-    if (isTransactional) {
-      container.setAfterRollbackProcessor(wrap(container.getAfterRollbackProcessor()));
-    } else if (handler == null) {
-      handler = new DefaultErrorHandler();
+    applyToListener(container, isTransactional);
+    BatchSplitter<K, V> splitter = addSplitter(container, isTransactional);
+    if (!hasProcessor) {
+      container.setAfterRollbackProcessor(
+          new RedeliveringRollbackProcessor<>(
+              container.getAfterRollbackProcessor(), redelivery, splitter));
     }
-    if (handler != null && !(handler instanceof RedeliveringErrorHandler)) {
-      container.setCommonErrorHandler(new RedeliveringErrorHandler(handler, redelivery));
+    if (!hasErrorHandler) {
+      CommonErrorHandler others = handler == null ? new DefaultErrorHandler() : handler;
+      container.setCommonErrorHandler(new RedeliveringErrorHandler(others, redelivery, splitter));
     }
+  }
+
+  @SuppressWarnings("unchecked")
+  private <K, V> BatchSplitter<K, V> addSplitter(
+      AbstractMessageListenerContainer<K, V> container, boolean isTransactional) {
+    // One getter is protected, and in Spring for Apache Kafka 3 both are.
+    var fields = new DirectFieldAccessor(container);
+    var own = (BatchInterceptor<K, V>) fields.getPropertyValue("batchInterceptor");
+    boolean isEarly = Boolean.TRUE.equals(fields.getPropertyValue("interceptBeforeTx"));
+    var splitter = new BatchSplitter<K, V>(redelivery, isTransactional, isEarly);
+    if (own == null) {
+      container.setBatchInterceptor(splitter);
+    } else if (isTransactional) {
+      // If the application's interceptor drops what it gets, the container commits the whole poll.
+      container.setBatchInterceptor(new CompositeBatchInterceptor<>(own, splitter));
+    } else {
+      container.setBatchInterceptor(new CompositeBatchInterceptor<>(splitter, own));
+    }
+    return splitter;
   }
 
   /** Takes the failures that never reach the container's error handler, or reach it too late. */
@@ -132,11 +158,5 @@ public final class KafkaRedelivery {
       }
       return others.handleError(message, thrown, consumer, acknowledgment);
     };
-  }
-
-  private <K, V> AfterRollbackProcessor<K, V> wrap(AfterRollbackProcessor<K, V> processor) {
-    return processor instanceof RedeliveringRollbackProcessor
-        ? processor
-        : new RedeliveringRollbackProcessor<>(processor, redelivery);
   }
 }

@@ -1,17 +1,15 @@
 package tenure.spring.kafka;
 
+import java.util.ArrayDeque;
 import java.util.Collection;
 import java.util.List;
-import java.util.function.BiFunction;
+import java.util.Queue;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.common.TopicPartition;
 import org.springframework.kafka.KafkaException;
-import org.springframework.kafka.listener.CommonDelegatingErrorHandler;
 import org.springframework.kafka.listener.CommonErrorHandler;
-import org.springframework.kafka.listener.CommonMixedErrorHandler;
-import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.support.TopicPartitionOffset;
 
@@ -19,7 +17,8 @@ import org.springframework.kafka.support.TopicPartitionOffset;
  * Takes the failures for which a {@link Redelivery} is due, and leaves the others to the
  * container's handler.
  */
-record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery)
+record RedeliveringErrorHandler(
+    CommonErrorHandler others, Redelivery redelivery, BatchSplitter<?, ?> splitter)
     implements CommonErrorHandler {
   @Override
   public boolean handleOne(
@@ -57,8 +56,8 @@ record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery
         consumer,
         container,
         listener,
-        (failure, retries) -> {
-          others.handleBatch(failure, records, consumer, container, retries);
+        (failure, part, retries) -> {
+          others.handleBatch(failure, part, consumer, container, retries);
           return ConsumerRecords.empty();
         });
   }
@@ -76,8 +75,14 @@ record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery
         consumer,
         container,
         listener,
-        (failure, retries) ->
-            others.handleBatchAndReturnRemaining(failure, records, consumer, container, retries));
+        (failure, part, retries) ->
+            others.handleBatchAndReturnRemaining(failure, part, consumer, container, retries));
+  }
+
+  /** One of the two methods with which {@link #others} handles a batch. */
+  private interface BatchHandler<K, V> {
+    ConsumerRecords<K, V> handle(
+        Exception failure, ConsumerRecords<?, ?> records, Runnable retries);
   }
 
   /** Handles a batch's first failure, and those that its retries withhold from {@code handler}. */
@@ -87,24 +92,49 @@ record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery
       Consumer<?, ?> consumer,
       MessageListenerContainer container,
       Runnable listener,
-      BiFunction<Exception, Runnable, ConsumerRecords<K, V>> handler) {
-    boolean namesRecords = others instanceof DefaultErrorHandler;
-    var retries =
-        new BatchRetries(listener, records, consumer, container, redelivery, namesRecords);
+      BatchHandler<K, V> handler) {
+    var retries = new BatchRetries(listener, records, consumer, container, redelivery, splitter);
     ConsumerRecords<K, V> remaining = ConsumerRecords.empty();
-    Exception failure = retries.identify(thrown);
-    while (failure != null) {
+    for (Exception failure = thrown; failure != null; failure = retries.takeWithheld()) {
       redeliverIfDue(failure, records, consumer, container);
-      remaining = handler.apply(failure, retries);
-      failure = retries.takeWithheld();
-    }
-    // The application's own handler may do anything with the batch.
-    if (namesRecords
-        || others instanceof CommonDelegatingErrorHandler
-        || others instanceof CommonMixedErrorHandler) {
-      retries.logUnidentifiedMismatch();
+      if (splitter.isNeeded(failure, records)) {
+        if (splitter.hasTransactions) {
+          // The batch is split after the rollback.
+          throw offsetStays(failure);
+        }
+        runOneByOne(records, consumer, container, listener, handler);
+        return ConsumerRecords.empty();
+      }
+      remaining = handler.handle(failure, records, retries);
     }
     return remaining;
+  }
+
+  /** Returns only if each record has succeeded, or was recovered. */
+  private void runOneByOne(
+      ConsumerRecords<?, ?> records,
+      Consumer<?, ?> consumer,
+      MessageListenerContainer container,
+      Runnable listener,
+      BatchHandler<?, ?> handler) {
+    Queue<ConsumerRecord<?, ?>> left = new ArrayDeque<>();
+    records.forEach(left::add);
+    try {
+      for (; !left.isEmpty(); left.remove()) {
+        ConsumerRecords<?, ?> one = BatchSplitter.batchOf(left.element());
+        Runnable ofOne = splitter.narrow(listener, one);
+        Exception failure = BatchRetries.invoke(ofOne);
+        if (!handleFailures(failure, one, consumer, container, ofOne, handler).isEmpty()) {
+          throw offsetStays(failure);
+        }
+      }
+    } finally {
+      redelivery.rewind(left, consumer);
+    }
+  }
+
+  private static KafkaException offsetStays(Exception cause) {
+    return new KafkaException("the offset stays", KafkaException.Level.DEBUG, cause);
   }
 
   /**
@@ -119,7 +149,7 @@ record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery
     if (Redelivery.isDue(thrown)) {
       redelivery.rewind(records, consumer);
       redelivery.pause(thrown, container);
-      throw new KafkaException("the offset stays", KafkaException.Level.DEBUG, thrown);
+      throw offsetStays(thrown);
     }
   }
 

@@ -12,7 +12,7 @@ import org.springframework.kafka.support.TopicPartitionOffset;
 
 /** As {@link RedeliveringErrorHandler}, for a container that runs its listener in a transaction. */
 record RedeliveringRollbackProcessor<K, V>(
-    AfterRollbackProcessor<K, V> others, Redelivery redelivery)
+    AfterRollbackProcessor<K, V> others, Redelivery redelivery, BatchSplitter<?, ?> splitter)
     implements AfterRollbackProcessor<K, V>, DeliveryAttemptAware {
   @Override
   public void process(
@@ -41,6 +41,8 @@ record RedeliveringRollbackProcessor<K, V>(
       EOSMode mode) {
     if (Redelivery.isDue(thrown)) {
       process(records, consumer, container, thrown, recoverable, mode);
+    } else if (splitter.isNeeded(thrown, batch)) {
+      splitter.splitNextPolls(batch, consumer);
     } else {
       others.processBatch(batch, records, consumer, container, thrown, recoverable, mode);
     }

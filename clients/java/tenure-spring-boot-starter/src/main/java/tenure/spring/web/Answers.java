@@ -24,16 +24,20 @@ final class Answers {
   private final Settings settings;
 
   final CallTracker tracker;
+  private final String route;
 
-  Answers(Settings settings, CallTracker tracker) {
+  Answers(Settings settings, CallTracker tracker, String route) {
     this.settings = settings;
     this.tracker = tracker;
+    this.route = route;
+    tracker.route(route);
   }
 
   void replay(Payload payload, HttpServletRequest request, HttpServletResponse response)
       throws IOException, Refusal {
     String accepted = String.join(",", Collections.list(request.getHeaders("Accept-Encoding")));
-    HandlerResponse stored = ContentCoding.recode(StoredResponse.read(payload), accepted);
+    String host = settings.anyHost() ? null : HostName.of(request);
+    HandlerResponse stored = ContentCoding.recode(StoredResponse.read(payload, host), accepted);
     count("replayed");
     tracker.end("replayed");
     response.setStatus(stored.status());
@@ -65,7 +69,7 @@ final class Answers {
 
   void count(String outcome) {
     try {
-      settings.listener().accept(outcome);
+      settings.listener().accept(route, outcome);
     } catch (RuntimeException e) {
       LOG.warn("the listener has failed", e);
     }

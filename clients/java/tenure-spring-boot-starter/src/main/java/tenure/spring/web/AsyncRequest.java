@@ -30,7 +30,7 @@ final class AsyncRequest extends HttpServletRequestWrapper {
   @Override
   public void setAttribute(String name, Object value) {
     if (RequestDispatcher.ERROR_EXCEPTION.equals(name) && value instanceof Throwable thrown) {
-      exchange.renderedAsView(thrown);
+      exchange.noteRendered(thrown);
     }
     super.setAttribute(name, value);
   }

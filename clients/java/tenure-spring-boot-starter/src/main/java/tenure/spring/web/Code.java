@@ -13,6 +13,10 @@ enum Code {
       400,
       "The request body is truncated",
       "the request was not processed: retry with the same key"),
+  UNAUTHENTICATED(
+      401,
+      "The request's credentials name no principal",
+      "the request was not processed: authenticate again, and retry with the same key"),
   NO_PRINCIPAL(
       403,
       "The request has no principal",
@@ -33,6 +37,10 @@ enum Code {
       "Idempotency-Key is already used",
       "the key was used with a different method, path, query or body: use a new key for a new"
           + " request"),
+  RAN_ELSEWHERE(
+      422,
+      "The request already ran under another host name or path",
+      "the request is not run again: retry where it was first sent to get its response"),
   RECORD_UNREADABLE(
       500,
       "The record holds no response",

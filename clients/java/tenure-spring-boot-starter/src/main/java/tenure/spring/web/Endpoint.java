@@ -68,8 +68,12 @@ record Endpoint(
     return receipt == null ? settings.receipt() : receipt;
   }
 
-  boolean hasFallback(Settings settings) {
-    return hasReceipt(settings) && (fallback == null ? settings.fallback() : fallback);
+  boolean hasReceipt(HttpServletRequest request, Settings settings) {
+    return hasReceipt(settings) && !settings.receiptExclude().match(request);
+  }
+
+  boolean hasFallback(HttpServletRequest request, Settings settings) {
+    return hasReceipt(request, settings) && (fallback == null ? settings.fallback() : fallback);
   }
 
   ReceiptOptions receiptOptions(Settings settings) {

@@ -12,14 +12,13 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
-import org.apache.commons.logging.Log;
-import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.ConfigurableBeanFactory;
 import org.springframework.core.MethodClassKey;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.web.ErrorResponseException;
 import org.springframework.web.method.HandlerMethod;
+import org.springframework.web.servlet.HandlerMapping;
 import org.springframework.web.servlet.mvc.method.annotation.RequestMappingHandlerMapping;
 import org.springframework.web.util.ServletRequestPathUtils;
 
@@ -27,11 +26,10 @@ import org.springframework.web.util.ServletRequestPathUtils;
  * A servlet filter that finds each request's Spring MVC handler, and if that handler has an {@link
  * IdempotentEndpoint} annotation, runs the {@link IdempotencyFilter} with the annotation's
  * settings. The starter installs it for all paths, just before the idempotency filter, so
- * annotations also apply outside that filter's URL patterns.
+ * annotations also apply outside that filter's URL patterns. It also supplies the routes'
+ * templates.
  */
 public final class EndpointFilter implements Filter, SmartInitializingSingleton {
-  private static final Log LOG = LogFactory.getLog(IdempotencyFilter.class);
-
   private final Map<MethodClassKey, Endpoint> endpoints = new ConcurrentHashMap<>();
   private final IdempotencyFilter filter;
   private final ConfigurableBeanFactory beans;
@@ -40,7 +38,7 @@ public final class EndpointFilter implements Filter, SmartInitializingSingleton 
   /**
    * Creates the servlet filter that applies the {@link IdempotentEndpoint} annotations of the
    * controllers in {@code beans} to {@code filter}. If the application has no idempotency filter,
-   * pass null: the annotations then only cause a warning.
+   * pass null: the annotations then stop the start.
    */
   public EndpointFilter(IdempotencyFilter filter, ConfigurableBeanFactory beans) {
     this.filter = filter;
@@ -56,16 +54,8 @@ public final class EndpointFilter implements Filter, SmartInitializingSingleton 
     all.forEach(mapping -> mapping.getHandlerMethods().values().forEach(this::read));
     if (filter != null) {
       filter.checkFallback(endpoints.values());
-    }
-    if (endpoints.isEmpty()) {
-      return;
-    }
-    if (filter == null) {
-      LOG.warn(
-          "@IdempotentEndpoint is ignored, so duplicate requests run: set"
-              + " tenure.idempotency.service");
-    } else {
       mappings = all;
+      filter.findRoutesWith(this::routeOf);
     }
   }
 
@@ -81,6 +71,9 @@ public final class EndpointFilter implements Filter, SmartInitializingSingleton 
         Endpoint endpoint = Endpoint.parse(given, own != null, beans::resolveEmbeddedValue);
         if (filter != null) {
           filter.check(endpoint);
+        } else if (endpoint.enabled() && !isFilterTurnedOff()) {
+          throw new IllegalStateException(
+              "it protects nothing without the filter: set tenure.idempotency.service");
         }
         endpoints.put(keyOf(handler), endpoint);
       } catch (RuntimeException e) {
@@ -90,6 +83,10 @@ public final class EndpointFilter implements Filter, SmartInitializingSingleton 
     }
   }
 
+  private boolean isFilterTurnedOff() {
+    return "false".equalsIgnoreCase(beans.resolveEmbeddedValue("${tenure.idempotency.service:}"));
+  }
+
   private static MethodClassKey keyOf(HandlerMethod handler) {
     return new MethodClassKey(handler.getMethod(), handler.getBeanType());
   }
@@ -97,7 +94,9 @@ public final class EndpointFilter implements Filter, SmartInitializingSingleton 
   @Override
   public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
       throws IOException, ServletException {
-    Endpoint endpoint = mappings.isEmpty() ? null : find(new Probe((HttpServletRequest) request));
+    boolean hasEndpoints = filter != null && !endpoints.isEmpty();
+    HandlerMethod handler = hasEndpoints ? find(new Probe((HttpServletRequest) request)) : null;
+    Endpoint endpoint = handler == null ? null : endpoints.get(keyOf(handler));
     if (endpoint == null) {
       chain.doFilter(request, response);
     } else {
@@ -106,15 +105,27 @@ public final class EndpointFilter implements Filter, SmartInitializingSingleton 
     }
   }
 
-  private Endpoint find(Probe request) throws ServletException {
+  private String routeOf(HttpServletRequest request) {
+    var probe = new Probe(request);
+    try {
+      return find(probe) != null
+              && probe.getAttribute(HandlerMapping.BEST_MATCHING_PATTERN_ATTRIBUTE)
+                  instanceof String template
+          ? template
+          : "";
+    } catch (ServletException tooEarly) {
+      // A controller's scope may need a later filter. A missing label must not fail the request.
+      return "";
+    }
+  }
+
+  private HandlerMethod find(Probe request) throws ServletException {
     try {
       ServletRequestPathUtils.parseAndCache(request);
       for (RequestMappingHandlerMapping mapping : mappings) {
         var found = mapping.getHandler(request);
         if (found != null) {
-          return found.getHandler() instanceof HandlerMethod handler
-              ? endpoints.get(keyOf(handler))
-              : null;
+          return found.getHandler() instanceof HandlerMethod handler ? handler : null;
         }
       }
     } catch (ServletException | ErrorResponseException | IllegalArgumentException noHandler) {

@@ -31,6 +31,7 @@ import tenure.ReceiptException;
 import tenure.ReceiptOptions;
 import tenure.TenureException;
 import tenure.internal.Enclosing;
+import tenure.internal.spring.Failures;
 import tenure.internal.spring.RequestTransaction;
 import tenure.spring.web.RequestReceipt.Rollback;
 
@@ -66,6 +67,7 @@ final class Exchange implements AsyncListener {
   private final Disconnect disconnect = new Disconnect();
   private final boolean isWatched;
   private final boolean hasFallback;
+  private final String host;
 
   /** Null unless the response is stored as a receipt. */
   private final RequestReceipt receipt;
@@ -90,6 +92,12 @@ final class Exchange implements AsyncListener {
   private volatile Throwable handled;
   private volatile boolean hasFailedLate;
 
+  /** The exception from which an exception handler has made the response, or null. */
+  private volatile Throwable rendered;
+
+  /** The calls of the latest dispatch, or of the first in which one has found its key held. */
+  private volatile Enclosing calls;
+
   /** The response from before the error page, for the case that none comes. */
   private final AtomicReference<HandlerResponse> withoutPage = new AtomicReference<>();
 
@@ -106,7 +114,8 @@ final class Exchange implements AsyncListener {
     this.answers = answers;
     this.places = places;
 
-    hasFallback = Endpoint.of(request).hasFallback(settings);
+    host = HostName.of(request);
+    hasFallback = Endpoint.of(request).hasFallback(request, settings);
     receipt =
         receiptOptions == null
             ? null
@@ -195,7 +204,7 @@ final class Exchange implements AsyncListener {
     HandlerResponse response = held.result();
     int status = response.status();
     if (request.getAttribute(HANDLED) instanceof Throwable thrown) {
-      noteFailure(thrown, held.hasDiscardedBody());
+      noteRendered(thrown);
     }
     boolean isSuccess = RequestReceipt.isSuccess(status);
     if (held.isOverLimit()) {
@@ -221,8 +230,16 @@ final class Exchange implements AsyncListener {
               + status
               + " asks for the request again. To keep the writes, respond with 303");
     }
+    boolean commitsError = isSuccess && handled != null && transaction.mayHaveWritten();
+    if (commitsError && Failures.isRetryable(handled)) {
+      throw rollback("its handler has met an error that a retry may not have");
+    }
+    if (commitsError) {
+      // Only a stored response keeps a retry from repeating the writes.
+      rendered = null;
+    }
     Payload payload = isRedirect ? null : payloadOf(response);
-    if (payload == null && isSuccess) {
+    if (payload == null && isSuccess && !hidesFailure(status)) {
       throw rollback("the store callback declined its response");
     }
     if (payload == null && status != HttpServletResponse.SC_UNAUTHORIZED) {
@@ -255,10 +272,17 @@ final class Exchange implements AsyncListener {
     return new Rollback();
   }
 
-  void renderedAsView(Throwable thrown) {
-    if (receipt != null && receipt.isOpen()) {
-      noteFailure(thrown, held.hasDiscardedBody());
+  void noteRendered(Throwable thrown) {
+    noteFailure(thrown, held.hasDiscardedBody());
+    if (!held.wasWholeAtReset()) {
+      rendered = thrown;
     }
+  }
+
+  private boolean hidesFailure(int status) {
+    // The handler itself may have caught an InProgressException.
+    boolean isConflict = (status == 409 || status == 423) && calls != null && calls.hasMetHeldKey();
+    return isConflict || (rendered != null && Statuses.hidesFailure(rendered, status));
   }
 
   /** The receipt could not be claimed or committed. */
@@ -366,6 +390,9 @@ final class Exchange implements AsyncListener {
       throws IOException, ServletException {
     wentAsync = false;
     Enclosing enclosing = Enclosing.enter(List.of(lease));
+    if (calls == null || !calls.hasMetHeldKey()) {
+      calls = enclosing;
+    }
     try {
       chain.doFilter(current, response);
     } catch (Throwable thrown) {
@@ -381,7 +408,7 @@ final class Exchange implements AsyncListener {
 
   private void returned(HttpServletRequest current) throws IOException {
     if (handled == null && current.getAttribute(HANDLED) instanceof Throwable thrown) {
-      noteFailure(thrown, held.hasDiscardedBody());
+      noteRendered(thrown);
     }
     if (!wentAsync) {
       handlerDone();
@@ -544,7 +571,8 @@ final class Exchange implements AsyncListener {
       return isLost ? Recorded.LOST : Recorded.NOT_YET;
     } finally {
       // After a complete this sends nothing, and a recording that is under way goes on.
-      lease.end(causeOr(Statuses.causeOf(response)));
+      boolean isHidden = Statuses.isFinal(response) && hidesFailure(response.status());
+      lease.end(causeOr(isHidden ? Cause.CUT_OFF : Statuses.causeOf(response)));
     }
   }
 
@@ -573,17 +601,22 @@ final class Exchange implements AsyncListener {
     return guarded(
         response.status(),
         () -> {
-          if (!settings.storesIf().test(response)) {
+          if (hidesFailure(response.status()) || !settings.storesIf().test(response)) {
             return null;
           }
-          return StoredResponse.write(settings.strip().apply(response), settings.unstoredHeaders());
+          return StoredResponse.write(
+              settings.strip().apply(response), settings.unstoredHeaders(), host);
         });
   }
 
   private Payload notKept(HandlerResponse head, String why) {
     int status = head.status();
     return guarded(
-        status, () -> settings.stores().test(head) ? StoredResponse.notKept(status, why) : null);
+        status,
+        () ->
+            !hidesFailure(status) && settings.stores().test(head)
+                ? StoredResponse.notKept(status, why)
+                : null);
   }
 
   private static Payload guarded(int status, Supplier<Payload> callbacks) {

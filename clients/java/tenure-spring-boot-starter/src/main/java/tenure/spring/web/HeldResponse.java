@@ -50,6 +50,7 @@ final class HeldResponse extends TrackedResponse {
   private volatile boolean isClosed;
   private volatile boolean isBroken;
   private volatile boolean hasDiscardedBody;
+  private volatile boolean wasWholeAtReset;
   private volatile long written;
 
   /** The bytes of the held body that the client has already. */
@@ -113,6 +114,11 @@ final class HeldResponse extends TrackedResponse {
   /** Whether the handler has written a body that an error response then replaced. */
   boolean hasDiscardedBody() {
     return hasDiscardedBody;
+  }
+
+  /** Whether an exception came after the whole response, which its handler cannot change. */
+  boolean wasWholeAtReset() {
+    return wasWholeAtReset;
   }
 
   boolean hasBegun() {
@@ -225,6 +231,7 @@ final class HeldResponse extends TrackedResponse {
     if (isCommitted()) {
       // Spring tries this before it handles an exception, which may then get no further.
       interrupt();
+      wasWholeAtReset |= isClosed && state != State.ERROR;
       throw new IllegalStateException("the response has been committed");
     }
     hasDiscardedBody |= written > 0;

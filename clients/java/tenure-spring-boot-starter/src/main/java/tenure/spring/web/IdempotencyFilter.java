@@ -17,10 +17,10 @@ import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collection;
-import java.util.List;
 import java.util.Locale;
 import java.util.Optional;
 import java.util.Set;
+import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
 import java.util.function.Consumer;
 import java.util.function.Function;
@@ -59,6 +59,13 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
    * read {@code mayHaveRun()}. The attribute is absent if the request is not deduplicated.
    */
   public static final String LEASE = "tenure.lease";
+
+  /**
+   * What a {@linkplain Builder#principal principal function} returns for a request that is known to
+   * have no user. With {@link Builder#allowAnonymous}, the request passes through even if it has an
+   * {@code Authorization} header, and no warning is logged.
+   */
+  public static final Object ANONYMOUS = new Object();
 
   private static final String EXCHANGE = Exchange.class.getName();
 
@@ -126,8 +133,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     if (settings.allowAnonymous()) {
       Object known = principal.get();
       if (RequestGuard.isNobody(known)) {
-        warnOfAnonymous(request);
-        chain.doFilter(request, response);
+        passAnonymous(known == ANONYMOUS, request, response, chain);
         return;
       }
       principal = () -> known;
@@ -140,13 +146,24 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
   }
 
   /** A filter that runs before the authentication looks the same as a public route. */
-  private void warnOfAnonymous(HttpServletRequest request) {
-    if (request.getHeader(settings.header()) != null) {
+  private void passAnonymous(
+      boolean isExplicit,
+      HttpServletRequest request,
+      HttpServletResponse response,
+      FilterChain chain)
+      throws IOException, ServletException {
+    if (!isExplicit && request.getHeader(settings.header()) != null) {
+      String authorization = request.getHeader("Authorization");
+      if (authorization != null && !authorization.isBlank()) {
+        guard.challenge(authorization, request, response);
+        return;
+      }
       warnings.once(
           "anonymous",
           "%s %s has a key but no principal, so allow-anonymous lets it pass unprotected. If its caller is signed in, run the filter after the authentication. Further such requests are not logged"
               .formatted(request.getMethod(), request.getRequestURI()));
     }
+    chain.doFilter(request, response);
   }
 
   @Override
@@ -175,6 +192,11 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     } else if (Boolean.TRUE.equals(endpoint.fallback())) {
       throw new InvalidArgumentException("fallback", "needs a receipt");
     }
+  }
+
+  /** {@code routes} returns the template of a request's route, or an empty string. */
+  void findRoutesWith(Function<HttpServletRequest, String> routes) {
+    guard.routes = routes;
   }
 
   /** Throws if the fallback is on and could never apply. */
@@ -225,7 +247,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     private String header = KeyField.DEFAULT_NAME;
     private boolean optional;
     private boolean allowAnonymous;
-    private List<String> exclude = List.of();
+    private boolean anyHost;
+    private PathPatterns exclude = PathPatterns.NONE;
     private boolean strict;
     private Options options = Options.defaults().resumable(false);
     private Duration retryAfter = Duration.ofSeconds(1);
@@ -233,7 +256,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     private int requestLimit = Payload.MAX_BYTES;
     private int responseLimit = Payload.MAX_BYTES;
     private int runningLimit = 1024;
-    private Set<String> unstoredHeaders = Set.of("set-cookie");
+    private Set<String> unstoredHeaders = Set.of();
     private MultipartConfigElement multipart = new MultipartConfigElement("");
     private Function<HttpServletRequest, ?> principal = HttpServletRequest::getUserPrincipal;
     private Function<HttpServletRequest, ?> tenant = request -> null;
@@ -242,8 +265,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     private Predicate<HandlerResponse> storesIf;
     private UnaryOperator<HandlerResponse> strip = UnaryOperator.identity();
     private Function<Problem, Problem.Body> refusal = Problem::toJson;
-    private Consumer<String> listener = outcome -> {};
+    private BiConsumer<String, String> listener = (route, outcome) -> {};
     private boolean receipt;
+    private PathPatterns receiptExclude = PathPatterns.NONE;
     private boolean fallback;
     private boolean rollbackOnError = true;
     private boolean discardUnsavedChanges = true;
@@ -282,7 +306,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * Idempotency-Key}.
      */
     public Builder header(String name) {
-      if (name == null || !name.matches("[!#$%&'*+.^_`|~0-9A-Za-z-]+")) {
+      if (name == null || !name.matches(KeyField.TOKEN)) {
         throw new InvalidArgumentException(
             "header", "must be a header field name, such as X-Request-Key");
       }
@@ -302,10 +326,21 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     /**
      * Sets whether a request without a {@linkplain #principal user} passes through without
      * deduplication, even if it has an idempotency key. The first such request with a key is logged
-     * as a warning. By default such a request gets 403 if it has a valid key.
+     * as a warning. If it also has an {@code Authorization} header, it gets 401 instead, unless the
+     * principal is {@link #ANONYMOUS}. By default such a request gets 403 if it has a valid key.
      */
     public Builder allowAnonymous(boolean isAllowed) {
       allowAnonymous = isAllowed;
+      return this;
+    }
+
+    /**
+     * Sets whether a response is also replayed under another host name. By default such a retry
+     * gets 422, because two sites could have users with the same ID. Use true for one site with
+     * several names. The name is the first {@code X-Forwarded-Host}, or else {@code Host}.
+     */
+    public Builder anyHost(boolean isAny) {
+      anyHost = isAny;
       return this;
     }
 
@@ -316,13 +351,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * slash.
      */
     public Builder exclude(Collection<String> paths) {
-      for (String path : paths) {
-        if (!path.startsWith("/") && !path.startsWith("*")) {
-          throw new InvalidArgumentException(
-              "exclude", "takes paths, such as /login or /auth/*, not " + path);
-        }
-      }
-      exclude = List.copyOf(paths);
+      exclude = PathPatterns.parse("exclude", paths);
       return this;
     }
 
@@ -366,10 +395,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets how the lease ends after an exception, a 429, or a 5xx other than 504. By default, or
-     * with null, the record is deleted, unless an earlier attempt may have run or the scope is
-     * manual. Set {@link Ending#ABANDON} if a handler checks {@code mayHaveRun()} before it repeats
-     * a side effect. {@link Ending#RELEASE} lets a retry repeat a side effect even in a manual
-     * scope. {@link Options#onError} lists the exceptions.
+     * with null, the record is deleted, unless the handler has called {@code mayHaveRun()}, an
+     * earlier attempt may have run, or the scope is manual. {@link Ending#RELEASE} lets a retry
+     * repeat a side effect even in a manual scope. {@link Options#onError} lists the exceptions.
      */
     public Builder onError(Ending onError) {
       options = options.onError(onError);
@@ -459,8 +487,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /**
      * Sets the response headers that are sent to the first request only, and are neither stored nor
-     * replayed. The list replaces the default, {@code Set-Cookie}, whose replay could revive a
-     * session.
+     * replayed. {@code Set-Cookie}, whose replay could revive a session, is never stored.
      */
     public Builder unstoredHeaders(Collection<String> names) {
       unstoredHeaders =
@@ -483,8 +510,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * Sets the function that identifies a request's user. Each user has separate idempotency keys,
      * so nobody gets another user's response. The function returns a string, an integer, a UUID or
      * a {@link java.security.Principal}, or null for an anonymous request, which is refused unless
-     * {@link #allowAnonymous} is set. The default is {@link HttpServletRequest#getUserPrincipal},
-     * which Spring Security supplies.
+     * {@link #allowAnonymous} is set. A placeholder for a missing value, such as {@code "null"},
+     * {@code "anonymousUser"} or 0, gets 403. The default is {@link
+     * HttpServletRequest#getUserPrincipal}, which Spring Security supplies.
      */
     public Builder principal(Function<HttpServletRequest, ?> ofRequest) {
       principal = requireNonNull(ofRequest);
@@ -565,7 +593,16 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * filter sends an error of its own.
      */
     public Builder listener(Consumer<String> outcome) {
-      listener = listener.andThen(outcome);
+      requireNonNull(outcome);
+      return routeListener((route, given) -> outcome.accept(given));
+    }
+
+    /**
+     * Adds a {@link #listener} that first receives the template of the request's route in Spring
+     * MVC, such as {@code /orders/{id}}, or an empty string if there is none.
+     */
+    public Builder routeListener(BiConsumer<String, String> routeAndOutcome) {
+      listener = listener.andThen(routeAndOutcome);
       return this;
     }
 
@@ -579,6 +616,16 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      */
     public Builder receipt(boolean hasReceipt) {
       receipt = hasReceipt;
+      return this;
+    }
+
+    /**
+     * Sets the paths whose requests are deduplicated without a {@link #receipt}, such as a checkout
+     * that calls a payment provider. These requests never use the {@link #fallback}. The patterns
+     * are those of {@link #exclude}, and also override {@link IdempotentEndpoint}.
+     */
+    public Builder receiptExclude(Collection<String> paths) {
+      receiptExclude = PathPatterns.parse("receiptExclude", paths);
       return this;
     }
 
@@ -677,6 +724,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
               methods,
               optional,
               allowAnonymous,
+              anyHost,
               exclude,
               strict,
               options,
@@ -696,6 +744,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
               refusal,
               listener,
               receipt,
+              receiptExclude,
               receiptOptions,
               fallback,
               rollbackOnError,

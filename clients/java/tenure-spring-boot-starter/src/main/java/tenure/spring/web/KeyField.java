@@ -3,6 +3,7 @@ package tenure.spring.web;
 import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import tenure.internal.Placeholders;
 
 /**
  * Reads {@code Idempotency-Key}. The draft asks for a String of RFC 9651, which is in double
@@ -10,6 +11,9 @@ import java.util.regex.Pattern;
  */
 final class KeyField {
   static final String DEFAULT_NAME = "Idempotency-Key";
+
+  /** The form of a field's name, and of an authentication scheme. */
+  static final String TOKEN = "[!#$%&'*+.^_`|~0-9A-Za-z-]+";
 
   private static final int MAX_LENGTH = 255;
 
@@ -48,6 +52,10 @@ final class KeyField {
     }
     if (key.isBlank()) {
       throw malformed("it must not be blank");
+    }
+    if (Placeholders.KEYS.contains(key)) {
+      throw malformed(
+          "it must not be a placeholder for a missing value, such as undefined or null");
     }
     return key;
   }

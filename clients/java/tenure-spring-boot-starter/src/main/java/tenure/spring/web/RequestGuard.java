@@ -16,7 +16,7 @@ import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.util.PatternMatchUtils;
+import tenure.CallTracker;
 import tenure.FingerprintMismatchException;
 import tenure.Fingerprints;
 import tenure.InProgress;
@@ -28,6 +28,7 @@ import tenure.ReceiptOptions;
 import tenure.Replay;
 import tenure.Tenure;
 import tenure.TenureException;
+import tenure.internal.Placeholders;
 import tools.jackson.databind.json.JsonMapper;
 
 /** Decides whether a request is refused, replayed or run. */
@@ -38,6 +39,8 @@ final class RequestGuard {
   private final Settings settings;
   private final Places places;
 
+  volatile Function<HttpServletRequest, String> routes = request -> "";
+
   RequestGuard(Tenure client, Settings settings, Places places) {
     this.client = client;
     this.settings = settings;
@@ -45,14 +48,12 @@ final class RequestGuard {
   }
 
   boolean covers(HttpServletRequest request) {
-    return Endpoint.of(request).covers(request, settings)
-        && settings.exclude().stream()
-            .noneMatch(path -> PatternMatchUtils.simpleMatch(path, request.getRequestURI()));
+    return Endpoint.of(request).covers(request, settings) && !settings.exclude().match(request);
   }
 
   static boolean isNobody(Object given) {
     Object principal = given instanceof Principal named ? named.getName() : given;
-    return principal == null || "".equals(principal);
+    return principal == null || principal == IdempotencyFilter.ANONYMOUS || "".equals(principal);
   }
 
   Name nameOf(String principal, String key) {
@@ -66,22 +67,29 @@ final class RequestGuard {
   Optional<Exchange> admit(
       HttpServletRequest request, HttpServletResponse response, Supplier<Object> user)
       throws IOException {
-    var answers = new Answers(settings, client.track("request", settings.service()));
+    CallTracker tracker = track();
+    String route = null;
     try {
       String key = key(request);
       Name name = nameOf(principal(request, user.get()), key);
       RequestBody body = body(request);
+      // A mapping can depend on form parameters, so the lookup gets its own view of the body.
+      route = routes.apply(new BufferedRequest(request, body, settings.multipart()));
+      var answers = new Answers(settings, tracker, route);
       RequestIdentity identity = identify(request, body);
       String fingerprint = fingerprint(request, body, identity);
       Endpoint endpoint = Endpoint.of(request);
-      Options options = endpoint.options(settings.options());
+      Options options =
+          endpoint
+              .options(settings.options())
+              .holder(HolderName.of(client.holder(), route, request));
       var match = new RequestMatch(identity, fingerprint, settings.fingerprint() != null);
       ReceiptOptions receipt =
-          endpoint.hasReceipt(settings)
+          endpoint.hasReceipt(request, settings)
               ? endpoint.receiptOptions(settings).accepting(match.all())
               : null;
       Function<Options, Leased> source =
-          endpoint.hasFallback(settings)
+          endpoint.hasFallback(request, settings)
               ? given -> withFallback(name, given, fingerprint, receipt)
               : given -> client.tryLease(name, given);
       Leased leased = acquire(name, () -> match.acquire(source, options));
@@ -97,9 +105,25 @@ final class RequestGuard {
       }
       answers.replay(((Replay) leased).payload(), request, response);
     } catch (Refusal refusal) {
-      answers.refuse(refusal, response);
+      new Answers(settings, tracker, route == null ? routes.apply(request) : route)
+          .refuse(refusal, response);
     }
     return Optional.empty();
+  }
+
+  /** Sends the 401 with which a client refreshes its token. */
+  void challenge(String authorization, HttpServletRequest request, HttpServletResponse response)
+      throws IOException {
+    // Without a space, the whole value is a secret.
+    String[] parts = authorization.strip().split(" ", 2);
+    boolean hasScheme = parts.length == 2 && parts[0].matches(KeyField.TOKEN);
+    response.setHeader("WWW-Authenticate", hasScheme ? parts[0] : "Bearer");
+    new Answers(settings, track(), routes.apply(request))
+        .refuse(new Refusal(Code.UNAUTHENTICATED), response);
+  }
+
+  private CallTracker track() {
+    return client.track("request", settings.service());
   }
 
   private String key(HttpServletRequest request) throws Refusal {
@@ -112,6 +136,15 @@ final class RequestGuard {
 
   private String principal(HttpServletRequest request, Object given) throws Refusal {
     String user = textOf(given);
+    if (Placeholders.PRINCIPALS.contains(user)) {
+      LOG.warn(
+          settings.service()
+              + ": the principal "
+              + user
+              + " is refused, because it is a placeholder for a missing value: return null for a"
+              + " request without a user");
+      throw new Refusal(Code.NO_PRINCIPAL);
+    }
     Object tenant = settings.tenant().apply(request);
     JsonMapper json = JsonMapper.shared();
     return tenant == null

@@ -3,10 +3,9 @@ package tenure.spring.web;
 import jakarta.servlet.MultipartConfigElement;
 import jakarta.servlet.http.HttpServletRequest;
 import java.time.Duration;
-import java.util.List;
 import java.util.Set;
+import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
-import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
@@ -25,7 +24,8 @@ record Settings(
     Set<String> methods,
     boolean optional,
     boolean allowAnonymous,
-    List<String> exclude,
+    boolean anyHost,
+    PathPatterns exclude,
     boolean strict,
     Options options,
     Duration retryAfter,
@@ -42,8 +42,9 @@ record Settings(
     Predicate<HandlerResponse> storesIf,
     UnaryOperator<HandlerResponse> strip,
     Function<Problem, Problem.Body> refusal,
-    Consumer<String> listener,
+    BiConsumer<String, String> listener,
     boolean receipt,
+    PathPatterns receiptExclude,
     ReceiptOptions receiptOptions,
     boolean fallback,
     boolean rollbackOnError,

@@ -3,7 +3,11 @@ package tenure.spring.web;
 import java.util.Objects;
 import java.util.Set;
 import java.util.stream.Stream;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.web.ErrorResponse;
+import org.springframework.web.bind.annotation.ResponseStatus;
 import tenure.Cause;
+import tenure.internal.spring.Failures;
 import tools.jackson.core.JacksonException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.json.JsonMapper;
@@ -21,8 +25,6 @@ final class Statuses {
 
   private static final String ACCESS_DENIED =
       "org.springframework.security.access.AccessDeniedException";
-
-  private static final int MAX_CAUSES = 32;
 
   private Statuses() {}
 
@@ -43,11 +45,27 @@ final class Statuses {
   }
 
   private static boolean hasCause(Throwable thrown, String className) {
-    return Stream.iterate(thrown, Objects::nonNull, Throwable::getCause)
-        .limit(MAX_CAUSES)
+    return Failures.causes(thrown)
         .flatMap(
             it -> Stream.<Class<?>>iterate(it.getClass(), Objects::nonNull, Class::getSuperclass))
         .anyMatch(type -> type.getName().equals(className));
+  }
+
+  /**
+   * Whether an exception handler's response hides a failure that a retry may not have. A redirect
+   * may follow a success, and so may an exception that has such a status itself.
+   */
+  static boolean hidesFailure(Throwable rendered, int status) {
+    return Failures.isRetryable(rendered) || (status < 300 && !carriesSuccess(rendered));
+  }
+
+  private static boolean carriesSuccess(Throwable thrown) {
+    if (thrown instanceof ErrorResponse response) {
+      return !response.getStatusCode().isError();
+    }
+    var status =
+        AnnotatedElementUtils.findMergedAnnotation(thrown.getClass(), ResponseStatus.class);
+    return status != null && !status.code().isError();
   }
 
   /** For a response that is not stored. */

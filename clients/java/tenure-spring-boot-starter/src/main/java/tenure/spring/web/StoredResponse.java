@@ -43,18 +43,25 @@ final class StoredResponse {
           "transfer-encoding",
           "upgrade");
 
+  /** Lines that say where the request ran. Only the proxy writes a path. */
+  private static final String HOST = "tenure-host";
+
+  private static final String PATH = "tenure-path";
+
   private StoredResponse() {}
 
   /**
    * The payload of a response, without the fields that are named in lower case in {@code unstored}.
+   * {@code host} may be null.
    */
-  static Payload write(HandlerResponse response, Set<String> unstored) {
+  static Payload write(HandlerResponse response, Set<String> unstored, String host) {
     byte[] body = response.body();
     if (body.length > Payload.MAX_BYTES) {
       return notKept(response.status(), "body-too-large");
     }
     Set<String> dropped = new HashSet<>(OF_ONE_MESSAGE);
     dropped.addAll(unstored);
+    dropped.addAll(List.of("set-cookie", HOST, PATH));
     for (String name : String.join(",", response.header("connection")).split(",", -1)) {
       dropped.add(name.trim().toLowerCase(Locale.ROOT));
     }
@@ -74,6 +81,9 @@ final class StoredResponse {
     if (fields.toString().getBytes(UTF_8).length > MAX_FIELDS_BYTES) {
       return notKept(response.status(), "fields-too-large");
     }
+    if (host != null) {
+      fields.append(HOST + ": ").append(host).append('\n');
+    }
     return Payload.of(body, type, attributes(response.status(), "fields", fields.toString()));
   }
 
@@ -90,8 +100,11 @@ final class StoredResponse {
     return Map.of("http-response", "1", "status", Integer.toString(status), name, value);
   }
 
-  /** The response in a record's payload, which is null if an operator gave none. */
-  static HandlerResponse read(Payload payload) throws Refusal {
+  /**
+   * The response in a record's payload, which is null if an operator gave none. It is refused if it
+   * was stored under another name than {@code host}, unless that is null.
+   */
+  static HandlerResponse read(Payload payload, String host) throws Refusal {
     if (payload == null || payload.isMark() || isEmpty(payload)) {
       throw new Refusal(Code.RESPONSE_NOT_KEPT);
     }
@@ -113,7 +126,11 @@ final class StoredResponse {
       require(field.matches());
       headers.add(new Header(field.group(1), field.group(2)));
     }
-    return new HandlerResponse(status, headers, payload.body());
+    var stored = new HandlerResponse(status, headers, payload.body());
+    if (host != null && !stored.header(HOST).stream().allMatch(host::equals)) {
+      throw new Refusal(Code.RAN_ELSEWHERE);
+    }
+    return stored.withoutHeaders(HOST, PATH);
   }
 
   private static boolean isEmpty(Payload payload) {

@@ -5,8 +5,6 @@ import static org.awaitility.Awaitility.await;
 import static tenure.spring.InShop.CLUSTER;
 
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
@@ -17,13 +15,10 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.test.context.SpringBootTest;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.kafka.core.DefaultKafkaConsumerFactory;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
@@ -33,11 +28,13 @@ import org.springframework.kafka.listener.CommonDelegatingErrorHandler;
 import org.springframework.kafka.listener.CommonErrorHandler;
 import org.springframework.kafka.listener.CommonMixedErrorHandler;
 import org.springframework.kafka.listener.ContainerProperties;
+import org.springframework.kafka.listener.DefaultAfterRollbackProcessor;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.KafkaMessageListenerContainer;
 import org.springframework.kafka.test.EmbeddedKafkaBroker;
 import org.springframework.kafka.test.context.EmbeddedKafka;
 import org.springframework.kafka.test.utils.KafkaTestUtils;
+import org.springframework.kafka.transaction.KafkaTransactionManager;
 import org.springframework.test.annotation.DirtiesContext;
 import org.springframework.test.context.DynamicPropertyRegistry;
 import org.springframework.test.context.DynamicPropertySource;
@@ -60,7 +57,13 @@ import tenure.testing.Operation;
     properties = "tenure.kafka.pause=5ms")
 @EmbeddedKafka(
     partitions = 1,
-    brokerProperties = {"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"})
+    brokerProperties = {
+      "group.initial.rebalance.delay.ms=0",
+      "transaction.state.log.num.partitions=1",
+      "transaction.state.log.replication.factor=1",
+      "transaction.state.log.min.isr=1",
+      "offsets.topic.num.partitions=1"
+    })
 @DirtiesContext
 final class BatchTest {
   private static final List<String> ALL = List.of("0", "1", "2", "3", "4", "5");
@@ -75,6 +78,7 @@ final class BatchTest {
           (record, error) -> recovered.add((String) record.value()), new FixedBackOff(0, RETRIES));
 
   private CommonErrorHandler outerHandler = handler;
+  private Runnable configure = () -> {};
 
   @Autowired private Packer packer;
   @Autowired private Tenure client;
@@ -140,6 +144,7 @@ final class BatchTest {
         new KafkaMessageListenerContainer<>(
             new DefaultKafkaConsumerFactory<>(consuming), properties);
     container.setCommonErrorHandler(outerHandler);
+    configure.run();
     redelivery.applyTo(container);
     container.start();
   }
@@ -212,10 +217,25 @@ final class BatchTest {
   }
 
   @ParameterizedTest
-  @ValueSource(strings = {"record", "payload", "without seeks", "not retried", "in a retry"})
+  @ValueSource(
+      strings = {
+        "record",
+        "parsed",
+        "without seeks",
+        "not retried",
+        "in a retry",
+        "delegating",
+        "mixed"
+      })
   void aMismatchFailsOnlyItsRecord(String shape) {
     packer.pack(name("2").key(), "another order", () -> {});
     handler.setSeekAfterError(!shape.equals("without seeks"));
+    outerHandler =
+        switch (shape) {
+          case "mixed" -> new CommonMixedErrorHandler(handler, handler);
+          case "delegating" -> new CommonDelegatingErrorHandler(handler);
+          default -> handler;
+        };
     if (shape.equals("not retried")) {
       handler.addNotRetryableExceptions(FingerprintMismatchException.class);
     }
@@ -225,8 +245,11 @@ final class BatchTest {
             throw new IllegalStateException("the application's own");
           }
           for (var record : records) {
-            if (shape.equals("payload")) {
-              packer.pack(topic + record.value(), record.value(), () -> packed.add(record.value()));
+            if (shape.equals("parsed")) {
+              packer.pack(
+                  topic + record.value(),
+                  "order " + record.value(),
+                  () -> packed.add(record.value()));
             } else {
               pack(record);
             }
@@ -236,58 +259,66 @@ final class BatchTest {
   }
 
   @Test
-  void aMismatchCommitsNoEarlierRecordThatHasNotRun() {
+  void aSplitBatchCommitsNoRecordThatHasNotRun() throws Exception {
     packer.pack(name("2").key(), "another order", () -> {});
-    listen(
-        records -> {
-          var backwards = new ArrayList<>(records);
-          Collections.reverse(backwards);
-          backwards.forEach(this::pack);
-        });
-    until(() -> recovered.size() == ALL.size());
-    assertThat(packed).containsExactly("5", "4", "3");
+    client.acquire(name("4"));
+    listen(records -> records.forEach(this::pack));
+    until(() -> deliveries.get() > 20);
+    container.stop();
+    assertThat(committed()).isLessThanOrEqualTo(4);
+    assertThat(packed).containsExactly("0", "1", "3");
+    assertThat(recovered).containsExactly("2");
   }
 
-  @ParameterizedTest
-  @ValueSource(strings = {"parsed", "parsed, in a retry", "record, in a retry"})
-  @ExtendWith(OutputCaptureExtension.class)
-  void aMismatchThatFailsTheWholeBatchIsLoggedOnce(String shape, CapturedOutput output) {
-    packer.pack(name("1").key(), "another order", () -> {});
-    boolean isParsed = shape.startsWith("parsed");
+  @Test
+  void anInvalidKeyFailsOnlyItsRecordAndTheApplicationsInterceptorStays() {
+    List<Integer> intercepted = new CopyOnWriteArrayList<>();
+    configure =
+        () ->
+            container.setBatchInterceptor(
+                (records, consumer) -> {
+                  intercepted.add(records.count());
+                  return records;
+                });
     listen(
-        records -> {
-          if (shape.endsWith("retry") && deliveries.get() == 1) {
-            throw new IllegalStateException("the application's own");
-          }
-          for (var record : records) {
-            String order = isParsed ? "order " + record.value() : record.value();
-            packer.pack(topic + record.value(), order, () -> packed.add(record.value()));
-          }
-        });
-    until(() -> committed() == ALL.size());
-    assertThat(recovered).isEqualTo(isParsed ? ALL : List.of("1"));
-    assertThat(output.getAll().lines().filter(line -> line.contains(topic + "-0@0..5")))
-        .hasSize(isParsed ? 1 : 0)
-        .allMatch(line -> line.contains("ERROR") && line.contains("BatchListenerFailedException"));
+        records ->
+            records.forEach(
+                record ->
+                    packer.pack(
+                        record.value().equals("2") ? "null" : record.key(),
+                        record.value(),
+                        () -> packed.add(record.value()))));
+    assertEnd(List.of("0", "1", "3", "4", "5"), List.of("2"));
+    assertThat(intercepted).startsWith(6, 1).hasSize(deliveries.get());
   }
 
-  @ParameterizedTest
-  @ValueSource(strings = {"delegating", "delegating, not retried", "mixed"})
-  @ExtendWith(OutputCaptureExtension.class)
-  void theWholeBatchIsAlsoLoggedBehindAnotherHandler(String shape, CapturedOutput output) {
-    packer.pack(name("1").key(), "another order", () -> {});
-    outerHandler =
-        shape.equals("mixed")
-            ? new CommonMixedErrorHandler(handler, handler)
-            : new CommonDelegatingErrorHandler(handler);
-    if (shape.endsWith("not retried")) {
-      handler.addNotRetryableExceptions(FingerprintMismatchException.class);
-    }
+  @Test
+  void aMismatchFailsOnlyItsRecordInAContainerWithTransactions() {
+    packer.pack(name("2").key(), "another order", () -> {});
+    var producers =
+        new DefaultKafkaProducerFactory<String, String>(KafkaTestUtils.producerProps(broker));
+    producers.setTransactionIdPrefix(topic);
+    var manager = new KafkaTransactionManager<>(producers);
+    manager.setTransactionSynchronization(
+        KafkaTransactionManager.SYNCHRONIZATION_ON_ACTUAL_TRANSACTION);
+    outerHandler = null;
+    configure =
+        () -> {
+          container.getContainerProperties().setKafkaAwareTransactionManager(manager);
+          container.getContainerProperties().setBatchRecoverAfterRollback(true);
+          container.setAfterRollbackProcessor(
+              new DefaultAfterRollbackProcessor<>(
+                  (record, error) -> recovered.add((String) record.value()),
+                  new FixedBackOff(0, RETRIES),
+                  new KafkaTemplate<>(producers),
+                  true));
+        };
     listen(records -> records.forEach(this::pack));
     until(() -> committed() == ALL.size());
-    assertThat(recovered).isEqualTo(ALL);
-    assertThat(deliveries).hasValue(shape.endsWith("not retried") ? 1 : 1 + RETRIES);
-    assertThat(output.getAll().lines().filter(line -> line.contains(topic + "-0@0..5"))).hasSize(1);
+    producers.destroy();
+    // The first run of 0 and 1 was rolled back.
+    assertThat(packed).containsExactly("0", "1", "0", "1", "3", "4", "5");
+    assertThat(recovered).containsExactly("2");
   }
 
   private void ship(ConsumerRecord<String, String> record) {

@@ -8,6 +8,8 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.kafka.autoconfigure.KafkaAutoConfiguration;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
@@ -41,7 +43,6 @@ final class UnprotectedListenersTest {
 
     @Async
     @KafkaListener(id = "annotated", topics = "t", autoStartup = "false")
-    @Idempotent(scope = "mail", key = "#order")
     public void annotated(String order) {}
   }
 
@@ -69,6 +70,32 @@ final class UnprotectedListenersTest {
     assertThat(log.getAll().lines().filter(line -> line.contains("use Tenure.consume")))
         .map(line -> line.replaceAll(".*[ $](\\S+ \\S+|\\S+\\.\\S+) gets no redelivery.*", "$1"))
         .containsExactlyInAnyOrder("consumer shared", "Methods.annotated", "WholeClass.inherited");
+  }
+
+  static class AsyncAndIdempotent {
+    @Async
+    @KafkaListener(topics = "t", autoStartup = "false")
+    @Idempotent(scope = "mail", key = "#order")
+    public void confirm(String order) {}
+  }
+
+  static class SharedAndIdempotent {
+    @KafkaListener(topics = "t", containerFactory = "sharing", autoStartup = "false")
+    @Idempotent(scope = "mail", key = "#order")
+    public void confirm(String order) {}
+  }
+
+  @ParameterizedTest
+  @ValueSource(classes = {AsyncAndIdempotent.class, SharedAndIdempotent.class})
+  void suchAListenerCannotBeIdempotent(Class<?> listener) {
+    new ApplicationContextRunner()
+        .withConfiguration(
+            AutoConfigurations.of(TenureAutoConfiguration.class, KafkaAutoConfiguration.class))
+        .withUserConfiguration(Methods.class, listener)
+        .withPropertyValues("tenure.endpoints=127.0.0.1:1")
+        .run(
+            context ->
+                assertThat(context).getFailure().hasStackTraceContaining("call Tenure.consume"));
   }
 
   static class Optionals {

@@ -17,6 +17,7 @@ import org.junit.jupiter.api.TestFactory;
 import org.springframework.mock.web.MockHttpServletRequest;
 import org.springframework.mock.web.MockHttpServletResponse;
 import tenure.Tenure;
+import tenure.internal.Placeholders;
 import tenure.spring.InShop;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.json.JsonMapper;
@@ -46,6 +47,14 @@ final class CasesTest {
   }
 
   @Test
+  void placeholders() {
+    assertThat(CASES.at("/placeholders/keys").valueStream().map(JsonNode::asString))
+        .hasSameElementsAs(Placeholders.KEYS);
+    assertThat(CASES.at("/placeholders/principals").valueStream().map(JsonNode::asString))
+        .hasSameElementsAs(Placeholders.PRINCIPALS);
+  }
+
+  @Test
   void aFilterThatHasStoppedRunsNothing() throws Exception {
     IdempotencyFilter filter = IdempotencyFilter.builder(CLIENT, "stopped").build();
     filter.stop();
@@ -60,7 +69,16 @@ final class CasesTest {
     var builder =
         IdempotencyFilter.builder(CLIENT, UUID.randomUUID().toString())
             .strict(settings.has("strict"))
-            .optional(settings.has("optional"));
+            .optional(settings.has("optional"))
+            .allowAnonymous(settings.has("allow_anonymous"))
+            .anyHost(settings.has("any_host"))
+            .unstoredHeaders(
+                settings.path("unstored_headers").valueStream().map(JsonNode::asString).toList())
+            .principal(
+                request ->
+                    request.getAttribute("anonymous") == null
+                        ? request.getUserPrincipal()
+                        : IdempotencyFilter.ANONYMOUS);
     settings.optional("request_limit").ifPresent(bytes -> builder.requestLimit(bytes.asInt()));
     settings.optional("response_limit").ifPresent(bytes -> builder.responseLimit(bytes.asInt()));
     IdempotencyFilter filter = builder.build();
@@ -104,6 +122,7 @@ final class CasesTest {
     if (!given.path("account").isNull()) {
       request.setUserPrincipal(() -> given.path("account").asString("ada"));
     }
+    given.optional("anonymous").ifPresent(flag -> request.setAttribute("anonymous", flag));
     return request;
   }
 
@@ -113,12 +132,12 @@ final class CasesTest {
       assertThat(response.getStatus()).isEqualTo(answer.at("/problem/status").asInt());
       assertThat(response.getContentType()).isEqualTo("application/problem+json");
       assertThat(problem.properties()).containsAll(answer.get("problem").properties());
-      return;
+    } else {
+      assertThat(response.getStatus()).isEqualTo(answer.get("status").asInt());
+      assertThat(response.getContentAsByteArray()).isEqualTo(body(answer));
+      assertThat(response.containsHeader("Idempotent-Replayed"))
+          .isEqualTo(answer.get("replayed").asBoolean());
     }
-    assertThat(response.getStatus()).isEqualTo(answer.get("status").asInt());
-    assertThat(response.getContentAsByteArray()).isEqualTo(body(answer));
-    assertThat(response.containsHeader("Idempotent-Replayed"))
-        .isEqualTo(answer.get("replayed").asBoolean());
     answer
         .path("headers")
         .forEach(

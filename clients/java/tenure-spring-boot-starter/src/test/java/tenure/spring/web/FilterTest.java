@@ -114,7 +114,7 @@ final class FilterTest extends InShop {
   void aPaymentIsChargedOnceAndCounted(
       @Autowired Payments.Bank bank, @Autowired MeterRegistry meters) throws Exception {
     var replays = meters.counter("tenure.actions", "scope", "shop", "outcome", "replayed");
-    var reused = meters.counter("tenure.requests", "outcome", "key_reused");
+    var reused = meters.counter("tenure.requests", "outcome", "key_reused", "route", "/payments");
     double[] before = {replays.count(), reused.count()};
     Answer first = send(request("/payments", "application/json", "{\"cents\":5}"));
     assertThat(first.status).isEqualTo(201);
@@ -124,6 +124,43 @@ final class FilterTest extends InShop {
     assertThat(bank.charged).containsEntry(name.scope() + "/" + key, 5);
     assertThat(new double[] {replays.count(), reused.count()})
         .containsExactly(before[0] + 1, before[1] + 1);
+  }
+
+  @Test
+  void theHolderAndTheCountersHaveTheRoutesTemplateButNeverItsPath(@Autowired MeterRegistry meters)
+      throws Exception {
+    String route = "/payments/carts/{id}";
+    var request =
+        request("/payments/carts/secret", FORM, "pay=5").setHeader("X-Request-Id", "0123abcd");
+    Answer first = send(request);
+    assertThat(first.body).isEqualTo(client.holder() + " | POST " + route + " 0123abcd: 5");
+    assertReplays(first, send(request));
+    assertThat(send(request.setHeader("Idempotency-Key", "null")).status).isEqualTo(400);
+    for (String outcome : List.of("ran", "replayed", "key_malformed")) {
+      assertThat(
+              meters
+                  .get("tenure.requests")
+                  .tags("route", route, "outcome", outcome)
+                  .counter()
+                  .count())
+          .isOne();
+      assertThat(
+              meters
+                  .get("tenure.client.calls")
+                  .tags("route", route, "tenure.outcome", outcome)
+                  .counter()
+                  .count())
+          .isOne();
+    }
+    assertThat(
+            send(request("/payments/secret/unknown", FORM, "")
+                    .setHeader("Idempotency-Key", key + 1))
+                .status)
+        .isEqualTo(404);
+    assertThat(meters.get("tenure.requests").counters())
+        .extracting(counter -> counter.getId().getTag("route"))
+        .contains("")
+        .noneMatch(label -> label.contains("secret/"));
   }
 
   @Test
