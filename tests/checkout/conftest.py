@@ -1,50 +1,27 @@
-"""The database and the payment provider of the manual's checkout."""
+"""The database, the cluster and the payment provider of the manual's checkout."""
 
 from __future__ import annotations
 
 import os
 import uuid
 from collections.abc import Iterator
-from threading import Thread
-from typing import Any
+from pathlib import Path
 
 import psycopg
 import pytest
-from flask import Flask, request
-from werkzeug.serving import make_server
 
-from manual import block
+from provider import Provider
+from shop import Shop
 from tenure import receipts
+from tenure.testing import Cluster
 
-DECLINED_CENTS = 402
-
-
-def mock_provider() -> Flask:
-    """It ignores Idempotency-Key, which crash-test adds to it."""
-    app = Flask("provider")
-    charges: list[dict[str, Any]] = []
-
-    @app.post("/charges")
-    def create() -> tuple[dict[str, Any], int]:
-        charge = {"id": f"ch_{uuid.uuid4().hex}", **request.get_json()}
-        if charge["cents"] == DECLINED_CENTS:
-            return {"error": "card_declined"}, 402
-        charges.append(charge)
-        return charge, 200
-
-    @app.get("/charges")
-    def find() -> list[dict[str, Any]]:
-        return [one for one in charges if one.get("reference") == request.args["reference"]]
-
-    return app
+TABLES = Path(__file__).with_name("tables.sql")
 
 
 @pytest.fixture(scope="session")
-def provider() -> Iterator[str]:
-    server = make_server("127.0.0.1", 0, mock_provider(), threaded=True)
-    Thread(target=server.serve_forever).start()
-    yield f"http://127.0.0.1:{server.port}"
-    server.shutdown()
+def provider() -> Iterator[Provider]:
+    with Provider().serving() as serving:
+        yield serving
 
 
 @pytest.fixture(scope="session")
@@ -55,6 +32,25 @@ def database() -> str:
     with psycopg.connect(f"postgresql://tenure@{address}/tenure", autocommit=True) as db:
         db.execute(f"CREATE DATABASE {name}")
     with psycopg.connect(f"postgresql://tenure@{address}/{name}") as db:
-        for statement in [block("sql", "orders"), *receipts.schema("postgresql")]:
+        for statement in [TABLES.read_text(), *receipts.schema("postgresql")]:
             db.execute(statement)
     return f"{address}/{name}"
+
+
+@pytest.fixture(scope="module")
+def running(
+    request: pytest.FixtureRequest,
+    tmp_path_factory: pytest.TempPathFactory,
+    database: str,
+    provider: Provider,
+) -> Iterator[Shop]:
+    """The example that is the test's indirect parameter."""
+    folder = tmp_path_factory.mktemp("shop")
+    with Cluster() as cluster, Shop(request.param, folder, cluster, database, provider) as shop:
+        yield shop
+
+
+@pytest.fixture
+def shop(running: Shop) -> Shop:
+    running.reset()
+    return running

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from operator import methodcaller
 from pathlib import Path
 
 from checkouts import output
@@ -16,18 +17,39 @@ SERVICES = Path(__file__).with_name("services")
 
 @dataclass(frozen=True)
 class Example:
-    path: str
+    paths: tuple[str, ...]
+    """The service, and then its other files."""
     build: Callable[[Path], str]
-    """Takes a copy of the file in an empty folder, and returns the shell command that serves."""
+    """Takes the copy of the service, and returns the shell command that serves."""
     database_url: str = "postgresql://tenure@{}?sslmode=disable"
+    job: str = ""
+    """The shell command that finishes payments."""
+    edits: tuple[Callable[[str], str], ...] = ()
 
-    @property
-    def source(self) -> str:
-        return (ROOT / self.path).read_text()
+    def replacing(self, *texts: str) -> Example:
+        """``texts`` are pairs of an old and a new text, for all of its files."""
+        pairs = zip(texts[::2], texts[1::2])
+        return replace(self, edits=(*self.edits, *(methodcaller("replace", *it) for it in pairs)))
+
+    def sources(self) -> dict[str, str]:
+        texts = {Path(path).name: (ROOT / path).read_text() for path in self.paths}
+        for edit in self.edits:
+            texts = {name: edit(text) for name, text in texts.items()}
+        return texts
+
+    def install(self, folder: Path) -> str:
+        """Builds it in an empty folder, and returns the shell command that serves."""
+        for name, text in self.sources().items():
+            (folder / name).write_text(text)
+        return self.build(folder / Path(self.paths[0]).name)
 
 
 def flask(_: Path) -> str:
     return "flask --app checkout run --port $PORT"
+
+
+def django(source: Path) -> str:
+    return f"python {source.name} runserver --noreload --skip-checks $PORT"
 
 
 def uvicorn(source: Path) -> str:
@@ -42,15 +64,15 @@ def node(source: Path) -> str:
         (modules / name).symlink_to(client / "node_modules" / name)
     source.with_name("package.json").write_text('{"type": "module"}')
     flags = ["--noCheck", "--module", "nodenext", "--target", "es2022"]
-    output(client / "scripts/tsc", *flags, source, cwd=source.parent)
+    output(client / "scripts/tsc", *flags, *source.parent.glob("*.ts"), cwd=source.parent)
     return "node checkout.js"
 
 
 def go(source: Path) -> str:
     overlay = source.with_name("overlay.json")
-    overlay.write_text(json.dumps({"Replace": {str(ROOT / GO.path): str(source)}}))
+    overlay.write_text(json.dumps({"Replace": {str(ROOT / GO.paths[0]): str(source)}}))
     flags = [f"-overlay={overlay}", f"-o={source.with_name('checkout')}"]
-    output("go", "build", *flags, cwd=(ROOT / GO.path).parent)
+    output("go", "build", *flags, cwd=(ROOT / GO.paths[0]).parent)
     return "./checkout"
 
 
@@ -71,17 +93,39 @@ def rustc(source: Path) -> str:
 
 
 SQLALCHEMY = "postgresql+psycopg://tenure@{}?sslmode=disable"
-FLASK = Example("clients/python/examples/checkout.py", flask, SQLALCHEMY)
-FASTAPI = Example("tests/checkout/services/mounted.py", uvicorn, SQLALCHEMY)
-GO = Example("clients/go/interop/checkout/main.go", go)
+PYTHON = tuple(
+    f"clients/python/examples/{it}.py"
+    for it in ("checkout", "checkout_steps", "checkout_provider", "finish_payments")
+)
+TYPESCRIPT = tuple(
+    f"clients/typescript/examples/{it}.ts"
+    for it in ("checkout", "checkout-steps", "finish-payments")
+)
+FLASK = Example(PYTHON, flask, SQLALCHEMY, "python finish_payments.py")
+GO = Example(("clients/go/interop/checkout/main.go",), go)
+EXPRESS = Example(TYPESCRIPT, node, job="node finish-payments.js")
 LANGUAGES = {
     "python": FLASK,
-    "typescript": Example("clients/typescript/examples/checkout.ts", node),
+    "typescript": EXPRESS,
     "golang": GO,
     "java": Example(
-        "clients/java/tenure-spring-boot-starter/examples/Checkout.java",
+        ("clients/java/tenure-spring-boot-starter/examples/Checkout.java",),
         java,
         "jdbc:postgresql://{}?user=tenure&sslmode=disable",
     ),
-    "rust": Example("crates/idempotency/examples/checkout.rs", rustc),
+    "rust": Example(("crates/idempotency/examples/checkout.rs",), rustc),
 }
+DJANGO = Example(
+    ("tests/checkout/services/django_shop.py", *PYTHON),
+    django,
+    SQLALCHEMY,
+    "python django_shop.py finish_payments",
+)
+FASTAPI = Example(
+    ("tests/checkout/services/fastapi_shop.py", *PYTHON),
+    uvicorn,
+    SQLALCHEMY,
+    "python fastapi_shop.py",
+).replacing('Checkout("cart", engine', 'Checkout("blocking", engine')
+ALL = {**LANGUAGES, "django": DJANGO, "fastapi": FASTAPI}
+JOBS = {name: example for name, example in ALL.items() if example.job}

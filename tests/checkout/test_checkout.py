@@ -5,38 +5,37 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import textwrap
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from conftest import DECLINED_CENTS
-from examples import FASTAPI, FLASK, LANGUAGES, Example
+from examples import ALL, EXPRESS, FLASK, LANGUAGES, Example
 from manual import block
+from provider import Provider
 
-Run = Callable[..., Any]
-each_language = pytest.mark.parametrize("example", LANGUAGES.values(), ids=LANGUAGES)
+Run = Callable[[Example], Any]
 
 
 @pytest.fixture
-def crash_test(tmp_path: Path, database: str, provider: str) -> Run:
+def crash_test(tmp_path: Path, database: str, provider: Provider) -> Run:
     """Runs the manual's command, and returns its JSON summary."""
 
-    def run(example: Example, source: str, *, cents: int = 990) -> Any:
-        copy = tmp_path / Path(example.path).name
-        copy.write_text(source)
-        query = "select count(*) from orders where item = '{key}'"
+    def run(example: Example) -> Any:
+        psql = f"psql -XAt postgresql://tenure@{database} -c"
+        fill = "insert into cart_items (account, cart, cents) values ('ada', '{key}', 990)"
+        query = "select count(*) from orders where cart = '{key}'"
         command = [
             *(os.environ["TENURE_BIN"], "crash-test", "-o", "json"),
             *("--url", "http://127.0.0.1:{port}/orders", "-H", "X-Account: ada"),
-            *("--json", json.dumps({"item": "{key}", "cents": cents})),
-            *("--count", f'psql -XAt postgresql://tenure@{database} -c "{query}"'),
+            *("--json", json.dumps({"cart": "{key}"})),
+            *("--before", f'{psql} "{fill}"', "--count", f'{psql} "{query}"'),
             *("--via", "DATABASE_URL", "--api", "PROVIDER_URL"),
-            *("--", "sh", "-c", f"exec {example.build(copy)}"),
+            *("--", "sh", "-c", f"exec {example.install(tmp_path)}"),
         ]
-        urls = {"DATABASE_URL": example.database_url.format(database), "PROVIDER_URL": provider}
+        urls = {"DATABASE_URL": example.database_url.format(database), "PROVIDER_URL": provider.url}
+        provider.reset()
         ended = subprocess.run(
             command, cwd=tmp_path, env=os.environ | urls, stdout=subprocess.PIPE, timeout=900
         )
@@ -45,9 +44,11 @@ def crash_test(tmp_path: Path, database: str, provider: str) -> Run:
     return run
 
 
-def replaced(source: str, old: str, new: str) -> str:
-    assert source.count(old) == 1
-    return source.replace(old, new)
+def twin(example: Example, *texts: str) -> Example:
+    """``texts`` are pairs of a text that the example has, and its replacement."""
+    source = "".join(example.sources().values())
+    assert all(old in source for old in texts[::2])
+    return example.replacing(*texts)
 
 
 def assert_valid(summary: Any) -> None:
@@ -64,48 +65,45 @@ def assert_repeats(summary: Any, effect: str) -> None:
     assert effect in finding["what"]
 
 
-@each_language
-def test_the_example_is_valid(crash_test: Run, example: Example) -> None:
-    assert_valid(crash_test(example, example.source))
+@pytest.mark.parametrize("example", ALL.values(), ids=ALL)
+def test_the_example_is_valid(crash_test: Run, provider: Provider, example: Example) -> None:
+    assert_valid(crash_test(example))
+    assert provider.refunds == []
 
 
-@each_language
-def test_a_twin_without_the_providers_key_charges_twice(crash_test: Run, example: Example) -> None:
-    twin = replaced(example.source, '"Idempotency-Key"', '"X-Request-Id"')
-    assert_repeats(crash_test(example, twin), "POST /charges")
+def without_key(example: Example) -> Example:
+    return twin(example, '"Idempotency-Key"', '"X-Request-Id"')
 
 
-@each_language
-def test_a_declined_card_gets_402(crash_test: Run, example: Example) -> None:
-    """crash-test stops at a clean request that has no success, and names its status."""
-    (why,) = crash_test(example, example.source, cents=DECLINED_CENTS)["not_tested"]
-    assert "402" in why
+@pytest.mark.parametrize("example", LANGUAGES.values(), ids=LANGUAGES)
+def test_a_twin_without_the_key_and_the_lookup_charges_twice(
+    crash_test: Run, provider: Provider, example: Example, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(provider, "_find", lambda: ([], 200))
+    assert_repeats(crash_test(without_key(example)), "POST /charges")
 
 
-def test_a_twin_without_the_receipt_stores_two_orders(crash_test: Run) -> None:
-    plain = "\n\ndef commit(body):\n    with engine.begin() as db:\n        return body(db)\n"
-    twin = replaced(FLASK.source, "lease.transaction(engine, insert)", "commit(insert)") + plain
-    assert_repeats(crash_test(FLASK, twin), "count")
+def test_the_key_alone_is_valid(
+    crash_test: Run, provider: Provider, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A provider's search may lag behind its charges."""
+    monkeypatch.setattr(provider, "_find", lambda: ([], 200))
+    assert_valid(crash_test(FLASK))
 
 
-def checking_first() -> str:
-    setup = 'Idempotency(app, Client(), "shop", lambda: request.headers.get("X-Account"))'
-    without_setup = replaced(FLASK.source, setup, "from tenure.flask import Options")
-    return without_setup + block("py", "on_error")
+def test_the_lookup_alone_is_valid(crash_test: Run) -> None:
+    assert_valid(crash_test(without_key(FLASK)))
 
 
-def test_checking_first_is_valid(crash_test: Run) -> None:
-    assert_valid(crash_test(FLASK, checking_first()))
-
-
-def test_checking_first_without_on_error_charges_twice(crash_test: Run) -> None:
-    twin = replaced(checking_first(), 'on_error="abandon"', "")
-    assert_repeats(crash_test(FLASK, twin), "POST /charges")
-
-
-def test_a_mounted_checkout_has_no_whole_request_receipt(crash_test: Run) -> None:
-    assert_valid(crash_test(FASTAPI, FASTAPI.source))
-
-
-def test_the_manual_shows_the_examples_handler() -> None:
-    assert textwrap.indent(block("py", "hashlib"), "    ") in FLASK.source
+@pytest.mark.parametrize(
+    ("example", "language", "containing"),
+    [
+        (FLASK, "py", "def find_charge"),
+        (FLASK, "py", "checkout.run"),
+        (EXPRESS, "ts", "checkout.run"),
+    ],
+    ids=["provider", "flask", "express"],
+)
+def test_the_manual_shows_the_examples(example: Example, language: str, containing: str) -> None:
+    source = {line.strip() for text in example.sources().values() for line in text.splitlines()}
+    assert {line.strip() for line in block(language, containing).splitlines()} <= source

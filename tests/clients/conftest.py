@@ -39,6 +39,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add = parser.getgroup("the matrix of networks, which also takes --seed").addoption
     add("--triples", action="store_true", help="cover each triple of values instead of each pair")
     add("--case", action="append", metavar="VALUE,..", help="play only this combination")
+    add = parser.getgroup("the regions").addoption
     add("--clients-of", metavar="RELEASE", help="play the clients of the last release's commit")
 
 

@@ -156,7 +156,6 @@ proxy:
     lock: *no-library
     consume: *no-library
     send-timeout: &no-flag it has no flag for the timeout of one request
-    outlive-lease: it ends a request whose lease is lost
     return-early: it has no flag for that
     on_error: it abandons the lease after a 5xx, so the retry is already marked as a repeat
     hooks: it runs no code of its user

@@ -1,4 +1,4 @@
-"""No network may make a client worse than that of the last release."""
+"""The clients work on each network of the supported range, and keep their invariants on all."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ import pytest
 
 from harness.names import has_namespaces
 from networks.cases import FACTORS, FIXED, SAMPLE, Case, covering, parse
-from networks.comparison import findings
-from networks.invariants import Verdict
+from networks.invariants import Verdict, findings
 from networks.play import play
-from networks.releases import RELEASE, Drivers
+from runner.catalog import SUBJECTS
 
 CLIENTS = ("rust", "python-threads", "python-asyncio", "typescript", "go", "java-blocking")
 
@@ -34,34 +33,21 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     metafunc.parametrize("case", cases.values(), ids=list(cases))
 
 
-@pytest.fixture(scope="session")
-def drivers(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> Drivers:
-    given = dict(driver.split("=", 1) for driver in pytestconfig.getoption("driver"))
-    return Drivers(tmp_path_factory.mktemp("releases"), given)
-
-
-def test_case(
-    case: Case, subjects: list[str], drivers: Drivers, pytestconfig: pytest.Config
-) -> None:
+def test_case(case: Case, subjects: list[str], pytestconfig: pytest.Config) -> None:
     if case.route in ("name", "gateway") and not has_namespaces():
         pytest.skip("a hosts file of its own needs user namespaces")
     if not (clients := [subject for subject in subjects if subject in CLIENTS]):
         raise pytest.UsageError(f"the matrix plays only {', '.join(CLIENTS)}")
+    commands = {name: SUBJECTS[name]["command"] for name in clients}
+    commands |= dict(driver.split("=", 1) for driver in pytestconfig.getoption("driver"))
 
-    def play_with(subjects: list[str], release: str | None) -> dict[str, Verdict]:
-        release = release or pytestconfig.getoption("clients_of")
-        verdicts = play(os.environ["TENURE_BIN"], case, drivers.commands(subjects, release))
+    def play_with(subjects: list[str]) -> dict[str, Verdict]:
+        verdicts = play(os.environ["TENURE_BIN"], case, {it: commands[it] for it in subjects})
         for subject, it in verdicts.items():
-            print(
-                f"{release or 'today'} {subject}:",
-                it.summary,
-                *it.violations,
-                *it.failures,
-                sep=" | ",
-            )
+            print(subject, it.summary, *it.violations, *it.failures, sep=" | ")
         return verdicts
 
-    if found := findings(play_with, clients):
+    if found := findings(play_with, clients, case):
         pytest.fail("\n".join([case.name, *found]), pytrace=False)
 
 
@@ -76,24 +62,27 @@ def test_each_combination_is_covered(strength: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("today", "released", "counts"),
+    ("network", "outcomes", "counts"),
     [
-        # Each letter is one play, which passes or fails.
-        ("p", "", False),
-        ("fp", "", False),
-        ("ff", "f", False),
-        ("ff", "pf", False),
-        ("ffp", "pp", False),
-        ("fff", "ppf", False),
-        ("fff", "ppp", True),
+        # Each letter is one play, which passes, fails or violates an invariant.
+        ("far", "p", False),
+        ("far", "ffp", False),
+        ("far", "fff", True),
+        ("far", "fv", True),
+        ("slow-responses", "f", False),
+        ("slow-responses", "v", True),
     ],
 )
-def test_only_a_repeated_difference_counts(today: str, released: str, counts: bool) -> None:
-    plays = {None: list(today), RELEASE: list(released)}
+def test_a_failure_counts_if_it_is_repeated_within_the_supported_range(
+    network: str, outcomes: str, counts: bool
+) -> None:
+    plays = list(outcomes)
 
-    def scripted(subjects: list[str], release: str | None) -> dict[str, Verdict]:
-        failures = ["a call failed"] * (plays[release].pop(0) == "f")
-        return {subject: Verdict([], failures, "") for subject in subjects}
+    def scripted(subjects: list[str]) -> dict[str, Verdict]:
+        outcome = plays.pop(0)
+        verdict = Verdict(["a leak"] * (outcome == "v"), ["a failure"] * (outcome == "f"), "")
+        return dict.fromkeys(subjects, verdict)
 
-    assert bool(findings(scripted, ["go"])) == counts
-    assert not any(plays.values())
+    case = parse(f"list,plain,{network},none,busy,leader")
+    assert bool(findings(scripted, ["go"], case)) == counts
+    assert not plays

@@ -15,7 +15,7 @@ from harness.regions import FIVE, THREE
 from harness.waiting import START_UP, wait_for
 from networks.releases import Drivers
 from outages.events import EVENTS
-from outages.rounds import QUIET, SUBJECTS, Round, Setup, World
+from outages.rounds import OFFICE, QUIET, SUBJECTS, Round, Setup, World
 
 RETURN = 20.0
 """Seconds in which a client must be at home. One that avoids its node for 30 seconds fails."""
@@ -28,10 +28,12 @@ LAYOUTS = {
     "three": PATIENT,
     "five": replace(PATIENT, voters=FIVE),
     "learner": replace(PATIENT, learners=["sa"], regions=(*THREE, "sa")),
+    "balancer": replace(PATIENT, regions=[OFFICE]),
 }
 SCENARIOS = [
     *(("three", event) for event in EVENTS),
     *((layout, event) for layout in ("five", "learner") for event in ("lost-region", "transfer")),
+    ("balancer", "cut-link"),
 ]
 
 

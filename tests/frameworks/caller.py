@@ -54,7 +54,7 @@ def receive(connection: HTTPConnection) -> Answer:
             return CUT
     names = {name.lower() for name in response.headers} - OF_ONE_MESSAGE
     # Error pages name the path and the time.
-    body = re.sub(r'/(bare|once|wrapped)/|"timestamp":"[^"]*"', "", body)
+    body = re.sub(r'/(bare|once)/|"timestamp":"[^"]*"', "", body)
     return Answer(response.status, {name: response.getheader(name, "") for name in names}, body)
 
 

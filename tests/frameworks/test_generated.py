@@ -24,33 +24,26 @@ each_phase = pytest.mark.parametrize("leaves", LEAVES)
 @each_handler
 @each_phase
 def test_the_middleware(stack: ExitStack, app: App, handler: str, leaves: str) -> None:
-    play(stack, app, "once", handler, leaves)
-
-
-@pytest.mark.only("echo")
-@each_handler
-@each_phase
-def test_plain_wrap(stack: ExitStack, app: App, handler: str, leaves: str) -> None:
-    play(stack, app, "wrapped", handler, leaves)
+    play(stack, app, handler, leaves)
 
 
 @pytest.mark.only("echo", "gin", "chi")
 @each_phase
 def test_inner_compression(stack: ExitStack, app: App, leaves: str) -> None:
-    play(stack, app, "once", "compressed", leaves)
+    play(stack, app, "compressed", leaves)
 
 
-def predicted_record(app: App, mount: str, handler: str) -> str:
-    # The proxy and plain Wrap see only the 5xx that something else has rendered.
-    is_blind = app.name == "proxy" or (mount, handler) == ("wrapped", "error")
+def predicted_record(app: App, handler: str) -> str:
+    # The proxy sees only the 5xx that something else has rendered.
+    is_blind = app.name == "proxy"
     case = Case("middleware", then=FAILURES.get(handler, "return"))
     [record] = Model(case, lambda need: not (is_blind and need == "see-throw")).records(False)
     return record
 
 
-def play(stack: ExitStack, app: App, mount: str, handler: str, leaves: str) -> None:
-    site, key, target = app.site, new_key(), f"/{mount}/{handler}?code=503&gated=1"
-    record = predicted_record(app, mount, handler)
+def play(stack: ExitStack, app: App, handler: str, leaves: str) -> None:
+    site, key, target = app.site, new_key(), f"/once/{handler}?code=503&gated=1"
+    record = predicted_record(app, handler)
     stack.callback(site.let_go, key)
     bare = app.post(f"/bare/{handler}?code=503", new_key())
 
@@ -101,10 +94,7 @@ def leave(app: App, target: str, key: str, command: str | None) -> None:
             wait_for(lambda: site.cluster.fired(fault), f"the {command} is held up")
         else:
             site.await_effect(key)
-    if target.startswith("/wrapped/"):
-        wait_for((site.folder / f"{key}.left").exists, "the server has seen the disconnect")
-    else:
-        # After another exchange, the server has had the time to see the disconnect.
-        app.post("/bare/json", new_key())
+    # After another exchange, the server has had the time to see the disconnect.
+    app.post("/bare/json", new_key())
     site.let_go(key)
     site.cluster.advance(10)

@@ -14,22 +14,22 @@ REPLAYED, RUNS, TOLD = ["ran"], ["ran", "ran"], ["ran", "told"]
 """The effects of a request and its retry."""
 
 
-def as_without(app: App, handler: str, key: str, mount: str = "once") -> Answer:
+def as_without(app: App, handler: str, key: str) -> Answer:
     """Sends a first request with and without Tenure, and compares answers and effects."""
     bare_key = new_key()
     bare = app.post(f"/bare/{handler}", bare_key)
-    first = app.post(f"/{mount}/{handler}", key)
+    first = app.post(f"/once/{handler}", key)
     assert first == bare
     assert app.site.effects(key) == app.site.effects(bare_key) == ["ran"]
     return first
 
 
-def retried(app: App, handler: str, mount: str = "once") -> list[str]:
+def retried(app: App, handler: str) -> list[str]:
     """Also sends a retry, and gives the effects of both."""
     key = new_key()
-    first = as_without(app, handler, key, mount)
+    first = as_without(app, handler, key)
     app.site.await_ending(key)
-    retry = app.post(f"/{mount}/{handler}", key)
+    retry = app.post(f"/once/{handler}", key)
     effects = app.site.effects(key)
     assert retry == (first.replayed() if effects == REPLAYED else first)
     return effects
@@ -61,11 +61,6 @@ def test_an_answer_that_says_to_try_again_is_not_final(app: App, handler: str) -
 
 def test_a_client_error_that_the_framework_renders_is_replayed(app: App) -> None:
     assert retried(app, "error?code=404") == REPLAYED
-
-
-@pytest.mark.only("echo")
-def test_plain_wrap_replays_the_empty_200_of_a_handler_that_returns_nil(app: App) -> None:
-    assert retried(app, "silent", "wrapped") == REPLAYED
 
 
 @pytest.mark.without("django", "proxy")

@@ -100,11 +100,11 @@ class Internet(ExitStack):
         self.switch = self.enter_context(closing(Switch()))
         self.heal()
 
-    def host(self, name: str, region: str | None) -> Host:
+    def host(self, name: str, region: str | None, detour: float = 0.0) -> Host:
         """Makes the host at its first use. Without a region, it reaches all others at once."""
         if (name, region) not in self._hosts:
             host = self.enter_context(closing(Host(f"{SUBNET}.{len(self._hosts) + 1}", region)))
-            self.switch.attach(host.device, host.address, region)
+            self.switch.attach(host.device, host.address, region, detour)
             self._hosts[name, region] = host
         return self._hosts[name, region]
 

@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
+from http import HTTPStatus
 from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from typing import Literal, Union
@@ -65,6 +66,7 @@ class Nodes(Cluster):
             }
             self._start(flags, names)
             self._use(1)
+            wait_for(self._create, "the cluster is created", START_UP, ignoring=(OSError,))
             self._stack = self._stack.pop_all()
 
     def stop(self) -> None:
@@ -136,6 +138,10 @@ class Nodes(Cluster):
             timeout=START_UP,
             check=False,
         )
+
+    def _create(self) -> bool:
+        """Open nodes on loopback and older builds need no order, and refuse it."""
+        return self.ask("POST", "cluster/create")[0] != HTTPStatus.TOO_MANY_REQUESTS
 
     def _connect(self) -> tuple[HTTPConnection, dict[str, str]]:
         if not self.secured:

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from harness.cluster import Fields
+from harness.haproxy import haproxy
 from harness.hosts import Host, Internet
 from harness.node import start_node
 from harness.nodes import Nodes
@@ -16,6 +17,8 @@ from harness.waiting import START_UP, wait_for
 
 THREE = ("us", "eu", "ap")
 FIVE = ("us", "eu", "ap", "us", "eu")
+OTHER_ZONE = 0.003
+"""Seconds by which a region's second voter is farther from all hosts than its first."""
 
 
 class RegionalNodes(Nodes):
@@ -31,12 +34,19 @@ class RegionalNodes(Nodes):
         flags: Sequence[str] = ("--profile=wan",),
     ) -> None:
         self.operator = internet.host("operator", None)
+        self.balancer = internet.host("balancer", None)
+        regions = [*voters, *learners]
         self.hosts: dict[int, Host] = {
-            node: internet.host(f"node-{node}", region)
-            for node, region in enumerate((*voters, *learners), 1)
+            node: internet.host(
+                f"node-{node}", region, OTHER_ZONE * (region in regions[: node - 1])
+            )
+            for node, region in enumerate(regions, 1)
         }
         addresses = [host.address for host in self.hosts.values()][: len(voters)]
-        super().__init__(binary, len(voters), hosts=addresses, flags=flags, secured=True)
+        names = [self.balancer.address]
+        super().__init__(
+            binary, len(voters), hosts=addresses, flags=flags, secured=True, names=names
+        )
         with self._stack:
             self.move_leader(1)
             for node in range(len(voters) + 1, len(self.hosts) + 1):
@@ -45,6 +55,16 @@ class RegionalNodes(Nodes):
 
     def ask(self, method: str, path: str, body: Any = None) -> tuple[int, Fields]:
         return self.operator.run(super().ask, method, path, body)
+
+    def start_balancer(self) -> str:
+        """Starts a TCP load balancer in front of all nodes, and returns its address."""
+        address, file = f"{self.balancer.address}:443", self.folder / "haproxy.cfg"
+        lines = ["defaults", "mode tcp", "timeout connect 1s", "timeout client 1h"]
+        lines += ["timeout server 1h", "listen tenure", f"bind {address}", "balance roundrobin"]
+        lines += [f"server node-{node} {http}" for node, (http, _) in self.bound.items()]
+        file.write_text("\n".join([*lines, ""]))
+        self.balancer.run(self._stack.enter_context, haproxy(file, address))
+        return address
 
     def at(self, node: int) -> RegionalNodes:
         """A view whose requests go to this node, for use in any thread."""

@@ -37,7 +37,7 @@ class Conditions:
     """What happens to packets between regions. Within a region, they arrive at once."""
 
     round_trips: Mapping[Pair, float] = field(default_factory=dict)
-    """In seconds."""
+    """In seconds. Regions without a round trip cannot reach each other."""
     cuts: frozenset[Pair] = frozenset()
     loss: float = 0.0
     """The probability that a packet is dropped."""
@@ -77,9 +77,10 @@ class Switch:
         self._control.close()
         self._process.stop()
 
-    def attach(self, device: int, address: str, region: str | None) -> None:
-        """No condition applies to a host without a region."""
-        self._ask((address, region), [device])
+    def attach(self, device: int, address: str, region: str | None, detour: float) -> None:
+        """No condition applies to a host without a region. ``detour`` adds seconds to all of the
+        host's round trips."""
+        self._ask((address, region, detour), [device])
 
     def apply(self, conditions: Conditions) -> None:
         self._ask(conditions)
@@ -102,6 +103,7 @@ class Forwarder:
         self._conditions = Conditions()
         self._devices: dict[str, int] = {}
         self._regions: dict[str, str | None] = {}
+        self._detours: dict[str, float] = {}
         self._traffic = defaultdict[Link, Traffic](Traffic)
         self._in_flight: list[tuple[float, int, int, bytes]] = []
         self._order = itertools.count()
@@ -128,8 +130,9 @@ class Forwarder:
             return False
         message = pickle.loads(data)
         if devices:
-            address, region = message
+            address, region, detour = message
             self._devices[address], self._regions[address] = devices[0], region
+            self._detours[address] = detour
         elif message:
             self._conditions = message
         self._control.send(pickle.dumps(dict(self._traffic)))
@@ -148,6 +151,7 @@ class Forwarder:
         is_abroad = here != there
         due = self._cross(here, there, len(packet), now) if here and there and is_abroad else now
         if due is not None:
+            due += (self._detours[sender] + self._detours[receiver]) / 2
             entry = (due, next(self._order), self._devices[receiver], packet)
             heapq.heappush(self._in_flight, entry)
 
@@ -155,7 +159,8 @@ class Forwarder:
         """When a packet arrives in another region, or None if it is dropped."""
         conditions, way, pair = self._conditions, (here, there), frozenset((here, there))
         is_full = self._busy_until[way] > now + QUEUE
-        if is_full or pair in conditions.cuts or random.random() < conditions.loss:
+        is_cut = pair in conditions.cuts or pair not in conditions.round_trips
+        if is_full or is_cut or random.random() < conditions.loss:
             return None
         sent = self._busy_until[way] = max(now, self._busy_until[way]) + 8 * size / conditions.rate
         delay = conditions.round_trips[pair] / 2 + random.expovariate(1) * conditions.jitter

@@ -10,12 +10,13 @@ import subprocess
 import tempfile
 from collections.abc import Iterable
 from contextlib import ExitStack, closing, suppress
+from http import HTTPStatus
 from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
 from harness.node import free_addresses, identity_flags, member_flags, start_node
-from harness.waiting import polls
+from harness.waiting import polls, wait_for
 
 PATIENCE = 60
 """Seconds until a cluster must serve."""
@@ -75,6 +76,14 @@ class Nodes(ExitStack):
         started = list(only or self.ids)
         for node in started:
             self.spawn(members_as, node)
+        if members_as == "--bootstrap" and self.admin is not None:
+            # Builds before 0.11.0 need no order, and do not know this route.
+            wait_for(
+                lambda: self.send("/v1/cluster/create", {})[0] != HTTPStatus.TOO_MANY_REQUESTS,
+                "the cluster is created",
+                PATIENCE,
+                ignoring=(ConnectionError,),
+            )
         for node in started:
             self.until("/readyz", node=node)
 

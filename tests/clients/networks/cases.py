@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 FACTORS = {
     "route": ("list", "name", "balancer", "gateway"),
     "security": ("plain", "tls"),
-    "network": ("fast", "slow-connect", "slow-responses", "stall"),
+    "network": ("fast", "slow-connect", "far", "slow-responses", "stall"),
     "event": ("none", "transfer", "restart", "kill", "freeze", "freeze-kill"),
     "client": ("idle", "busy", "waiters", "running", "short-ttl"),
     "first": ("leader", "follower"),
@@ -21,6 +21,9 @@ FIXED_ONLY = {
     "client": ("one-waiter", "throwing"),
 }
 """Further values, which no generated case has."""
+LONGEST_CALL = {"fast": 3.0, "slow-connect": 6.0, "far": 6.0, "stall": 6.0}
+"""The seconds that a call may take on each network of the supported range. On a fast network, that
+is less than the send timeout, so no call may wait for a silent node."""
 
 
 @dataclass(frozen=True)
@@ -32,14 +35,23 @@ class Case:
     client: str
     first: str
     """The node that a client reaches first."""
-    timeout_ms: int = 10_000
-    """The timeout of each call, and of recording each result."""
     event_after: float = 0.0
     """Seconds from the start of a stall to the event."""
 
     @property
     def name(self) -> str:
         return ",".join(getattr(self, factor) for factor in FACTORS)
+
+    @property
+    def longest_call(self) -> float | None:
+        """None beyond the supported range, where only the invariants count."""
+        return LONGEST_CALL.get(self.network)
+
+    @property
+    def lease_ms(self) -> int:
+        """The shortest lease that meets the manual's conditions. Twice the longest call is also
+        at least 20 round trips."""
+        return round(2000 * (self.longest_call or LONGEST_CALL["fast"]))
 
 
 def parse(name: str) -> Case:
@@ -58,12 +70,11 @@ FIXED = {
     "closing-connection": parse("list,tls,fast,freeze-kill,busy,leader"),
     # A client that tries the gateway's other address must not send that address as its Host.
     "second-site": parse("gateway,tls,late-responses,none,busy,leader"),
-    # No new connection can meet the dial timeout, so the open ones must survive a transfer.
-    "slow-transfer-running": parse("balancer,tls,slow-responses,transfer,running,leader"),
-    "slow-transfer-busy": parse("balancer,tls,slow-responses,transfer,busy,leader"),
-    "slow-transfer-list": parse("list,tls,slow-responses,transfer,busy,leader"),
-    # The timeout is below the send timeout, so a call fails if it waits for the frozen leader.
-    "idle-follower": replace(parse("balancer,plain,fast,freeze,idle,follower"), timeout_ms=3900),
+    # A new connection takes most of the dial timeout.
+    "far-transfer-running": parse("balancer,tls,far,transfer,running,leader"),
+    "far-freeze-busy": parse("balancer,tls,far,freeze,busy,leader"),
+    # The call must not wait for the frozen leader until the send timeout.
+    "idle-follower": parse("balancer,plain,fast,freeze,idle,follower"),
     # A waiter has the only connection, so the next call needs a slow dial to finish.
     "slow-dials": parse("hidden-list,plain,slow-connect,none,one-waiter,follower"),
     "transfer-threads": parse("balancer,plain,fast,five-transfers,waiters,leader"),

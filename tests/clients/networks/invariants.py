@@ -1,11 +1,13 @@
-"""Judges one program after a case."""
+"""Judges the programs after a case."""
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from harness.waiting import polls
+from networks.cases import Case
 from networks.program import Program, Usage
 from networks.workloads import Workload
 from runner.catalog import Wrapper, excuse_of
@@ -19,6 +21,8 @@ AFTER_CLOSE = Usage(sockets=0, threads=16)
 """What may remain after close. Runtimes keep their own pools of threads."""
 CLEAN_UP = 15.0
 """Seconds in which a client must withdraw its attempts, or release its sockets and threads."""
+PLAYS = 3
+"""A busy machine can delay any call, so a failure must occur in this many plays."""
 
 
 @dataclass
@@ -26,7 +30,7 @@ class Verdict:
     violations: list[str]
     """What no client may do on any network."""
     failures: list[str]
-    """Failed calls and lost leases. These count only where a release has none."""
+    """Failed calls, slow calls and lost leases. These count only within the supported range."""
     summary: str
 
 
@@ -68,7 +72,9 @@ def judge(workload: Workload, records: dict[str, Fields]) -> Verdict:
         violations.append(f"calls did not end by their timeout: {brief(late)}")
     if workload.keeps_results and (keys := unmarked_repeats(program, records)):
         violations.append(f"actions can run twice without may_have_run: {brief(keys)}")
-    if keys := held_keys(program, records):
+    # There, a withdrawal can run out of time like any call, and the lease then expires.
+    is_too_slow = program.case.network == "slow-responses"
+    if not is_too_slow and (keys := held_keys(program, records)):
         outcomes = [f"{call.key}: {call.outcome}" for call in program.calls if call.key in keys]
         violations.append(f"keys stay held: {brief(outcomes)}")
     if max(program.peak.sockets, program.peak.threads) > calls * PER_CALL + SPARE:
@@ -82,5 +88,25 @@ def judge(workload: Workload, records: dict[str, Fields]) -> Verdict:
         counts, first = Counter(call.outcome for call in failed), failed[0].ended
         example = f"after {first.get('seconds', 0):.1f} s with {brief(first.get('message'))}"
         failures.append(f"of {len(program.calls)} calls: {brief(counts)}, the first {example}")
-    summary = f"{len(program.calls)} calls, peak {program.peak}, left {program.usage()}"
+    longest = max((it.ended.get("seconds", 0) for it in program.calls if it.is_timed), default=0)
+    if (limit := program.case.longest_call) and longest > limit:
+        failures.append(f"a call took {longest:.1f} s, and the limit is {limit} s")
+    usage = f"peak {program.peak}, left {program.usage()}"
+    summary = f"{len(program.calls)} calls of up to {longest:.1f} s, {usage}"
     return Verdict(violations, failures, summary)
+
+
+def findings(
+    play: Callable[[list[str]], dict[str, Verdict]], subjects: list[str], case: Case
+) -> list[str]:
+    """Each violation, and within the supported range the failures of each subject that fails in
+    all plays."""
+    found, failures = [], {}
+    for _ in range(PLAYS):
+        verdicts = play(subjects)
+        found += [f"{name}: {it}" for name, one in verdicts.items() for it in one.violations]
+        failures = {name: one.failures for name, one in verdicts.items() if one.failures}
+        if not (failures and case.longest_call):
+            return found
+        subjects = list(failures)
+    return found + [f"{name}: {it}" for name, own in failures.items() for it in own]

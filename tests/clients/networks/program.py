@@ -15,6 +15,8 @@ from runner.judge import Fields
 from runner.stage import Stage
 from runner.wrappers import LEASE_MS, Client
 
+TIMEOUT_MS = 10_000
+"""The timeout of each call, and of recording each result."""
 SLACK = 15.0
 """Seconds by which a call may exceed its timeout. A busy machine must not look like a hang."""
 
@@ -25,6 +27,8 @@ class Call:
     then: str | None
     """How its action ends. With None, the action runs until ``let_go``."""
     deadline: float
+    is_timed: bool = False
+    """Whether it waits for nothing but the cluster."""
     began: float = field(default_factory=time.monotonic)
     gate: Report | None = None
     ended: Fields = field(default_factory=dict)
@@ -49,9 +53,9 @@ class Program(ExitStack):
         super().__init__()
         self.subject = self.scope = subject
         self.calls: list[Call] = []
-        self._timeout_ms = site.case.timeout_ms
+        self.case = site.case
         self._inbox, self._lock = Inbox(), threading.RLock()
-        settings = {"client": {"timeout_ms": self._timeout_ms, "record_ms": self._timeout_ms}}
+        settings = {"client": {"timeout_ms": TIMEOUT_MS, "record_ms": TIMEOUT_MS}}
         wrapper, cluster = Wrapper(subject, "once"), site.seen_by(subject)
         client = stage.caller(wrapper, cluster, self._inbox, subject, settings)
         assert isinstance(client, Client)
@@ -64,9 +68,10 @@ class Program(ExitStack):
         self.callback(self._inbox.put, Report("stop", {}))
 
     def start(self, key: str, then: str | None = "return", **options: int) -> Call:
-        seconds = (self._timeout_ms + options.get("wait_ms", 0)) / 1000
+        seconds = (TIMEOUT_MS + options.get("wait_ms", 0)) / 1000
         with self._lock:
-            call = Call(key, then, time.monotonic() + seconds + SLACK)
+            is_timed = then is not None and "wait_ms" not in options
+            call = Call(key, then, time.monotonic() + seconds + SLACK, is_timed)
             self.calls.append(call)
             step = {"key": key, "lease_ms": LEASE_MS, **options}
             self._client.start(str(len(self.calls) - 1), step)
@@ -76,7 +81,7 @@ class Program(ExitStack):
         with self._lock:
             call.then = then
             if call.gate and not call.outcome:
-                call.deadline = time.monotonic() + self._timeout_ms / 1000 + SLACK
+                call.deadline = time.monotonic() + TIMEOUT_MS / 1000 + SLACK
                 self._client.open(call.gate, {"then": then})
 
     def pending(self) -> list[Call]:
@@ -99,7 +104,7 @@ class Program(ExitStack):
         raise Failure(f"{self.subject} fails on a healthy network: {failed[0]}")
 
     def close_client(self) -> None:
-        self.closed.deadline = time.monotonic() + self._timeout_ms / 1000 + SLACK
+        self.closed.deadline = time.monotonic() + TIMEOUT_MS / 1000 + SLACK
         self._client.close()
 
     def usage(self) -> Usage:

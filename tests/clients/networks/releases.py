@@ -1,4 +1,4 @@
-"""The clients of the last release, which today's clients must not be worse than."""
+"""The drivers of the last release's clients."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from networks.cases import Case
 NAME = "tenure.test"
 """Only the drivers' own hosts file has this name."""
 STALLS = {"stall": 3.0, "long-stall": 8.0}
-RESPONSE_DELAYS = {"slow-responses": 1.2, "late-responses": 0.4}
+RESPONSE_DELAYS = {"far": 0.3, "late-responses": 0.4, "slow-responses": 1.2}
 CONNECT_DELAYS = {"slow-connect": 0.8}
 SECOND_SITE = """
 log_format credentials '$http_authorization';

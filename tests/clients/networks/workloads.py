@@ -148,15 +148,13 @@ class Waiters(Workload):
 class Running(Workload):
     """An action runs from before the event until a whole lease after it. Then a rival comes."""
 
-    LEASE_MS = 6000
-
     def prepare(self) -> None:
         super().prepare()
-        self._call = call = self.program.start("held", None, lease_ms=self.LEASE_MS)
+        self._call = call = self.program.start("held", None, lease_ms=self.program.case.lease_ms)
         wait_for(lambda: call.gate or call.outcome, "the action runs", START_UP)
 
     def resume(self) -> None:
-        self._until = time.monotonic() + self.LEASE_MS / 1000
+        self._until = time.monotonic() + self.program.case.lease_ms / 1000
 
     def is_done(self) -> bool:
         return time.monotonic() > self._until

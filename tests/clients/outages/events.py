@@ -46,7 +46,8 @@ def transfer(round_: Round) -> None:
 
 
 def cut_link(round_: Round) -> None:
-    round_.internet.cut("ap", "us")
+    """Between the leader and the learner, if there is one, and otherwise the voter in ap."""
+    round_.internet.cut(next(iter(round_.setup.learners), "ap"), "us")
 
 
 def blip(round_: Round) -> None:
@@ -58,6 +59,6 @@ def blip(round_: Round) -> None:
 EVENTS = {
     "lost-region": Event(lose_region, lost=["us"]),
     "transfer": Event(transfer),
-    "cut-link": Event(cut_link, abroad=["ap"]),
+    "cut-link": Event(cut_link, abroad=["ap", "sa"]),
     "blip": Event(blip),
 }

@@ -29,6 +29,8 @@ SUBJECTS = (
     *("proxy", "run"),
 )
 FILES = {"TENURE_CA": "ca.crt", "TENURE_CREDENTIAL_FILE": "admin.credential"}
+OFFICE = "office"
+"""A region without nodes. Its clients reach only a TCP load balancer."""
 QUIET = 3.0
 """A client is at home when it has sent no data abroad for so many seconds."""
 
@@ -73,17 +75,24 @@ class World(ExitStack):
             if region not in self._stages:
                 self._stages[region] = Stage(self.binary, self._commands)
                 self.callback(self._stages[region].stop)
-            programs += [self._program(nodes, setup, region, it) for it in self.subjects]
+            seen = self._seen_from(nodes, region)
+            programs += [self._program(seen, setup, region, it) for it in self.subjects]
         return programs
 
-    def _program(self, nodes: RegionalNodes, setup: Setup, region: str, subject: str) -> Program:
+    def _seen_from(self, nodes: RegionalNodes, region: str) -> RegionalNodes:
         seen, home = nodes.at(1), nodes.nodes_in(region)
         endpoints = [nodes.bound[it] for it in dict.fromkeys((*home, *nodes.bound))]
+        if region == OFFICE:
+            address = nodes.start_balancer()
+            endpoints = [(address, address)]
         seen.http, seen.rpc = map(list, zip(*endpoints))
         seen.variables = {variable: str(self._folder / it) for variable, it in FILES.items()}
+        return seen
+
+    def _program(self, seen: RegionalNodes, setup: Setup, region: str, subject: str) -> Program:
         wrapper = Wrapper(subject, subject if subject in ("proxy", "run") else "once")
         settings = {
-            "client": {"region": region, **setup.client},
+            "client": setup.client if region == OFFICE else {"region": region, **setup.client},
             "serve": {
                 "lease_ms": setup.lease_ms,
                 "wait_ms": WAIT_MS,

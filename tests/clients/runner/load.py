@@ -64,7 +64,7 @@ class Load:
         if isinstance(self.clients[0], OnceMany):
             for number, client in enumerate(self.clients):
                 self.calls[str(number)] = self.keys
-                client.start(str(number), {"keys": self.keys})
+                client.start(str(number), {"keys": self.keys, "independent": True})
             return
         for key in self.keys:
             for number, client in enumerate(self.clients):

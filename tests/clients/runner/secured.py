@@ -78,6 +78,7 @@ class Secured(Cluster):
     def _await_admin(self) -> None:
         for _ in polls(waiting.START_UP):
             with suppress(OSError):
+                self.ask("POST", "cluster/create")
                 if self.ask("GET", "credentials")[1].get("credentials"):
                     return
         raise Failure(f"the node has not started: {(self.folder / 'log').read_text()}")

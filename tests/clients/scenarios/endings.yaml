@@ -26,6 +26,27 @@
     - call: {action: {then: throw}, ended: {outcome: failed}}
     - lease: $ending
 
+- name: an action that has asked for an earlier run, and then fails, leaves a trace
+  wrappers: [once, consume, lease, once_many, middleware]
+  needs: [see-throw]
+  steps:
+    - call: {began: {may_have_run: false}, action: {asks: true, then: throw}, ended: {outcome: failed}}
+    - lease: abandon
+    - call: {began: {may_have_run: true}, action: {}}
+
+- name: on_error overrides that the action has asked
+  wrappers: [once, consume]
+  steps:
+    - call: {on_error: release, action: {asks: true, then: throw}, ended: {outcome: failed}}
+    - lease: release
+
+- name: a lock whose block has asked, and then fails, is released
+  wrappers: [lock]
+  needs: [see-throw]
+  steps:
+    - call: {action: {asks: true, then: throw}, ended: {outcome: failed}}
+    - lease: release
+
 - name: after an error in a manual scope the action waits for a person
   wrappers: [once, lease, once_many, middleware, run]
   steps:

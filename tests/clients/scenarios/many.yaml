@@ -5,7 +5,7 @@
   steps:
     - stored: {key: done, payload: {type: application/json, text: '"done"'}}
     - hold: {key: busy}
-    - start: {keys: [done, new, busy, last]}
+    - start: {keys: [done, new, busy, last], independent: true}
     - actions: {new: return, last: return}
     - ended:
         commit: 2
@@ -20,10 +20,59 @@
 - name: no offset is committed past an item that has failed
   wrappers: [once_many]
   steps:
-    - start: {keys: [a, b, c]}
+    - start: {keys: [a, b, c], independent: true}
     - actions: {a: return, b: throw, c: return}
     - ended: {commit: 1, items: [{outcome: ran}, {outcome: failed}, {outcome: ran}]}
     - record: {key: b, is: absent}
+
+- name: no item starts after one that has failed, and the next delivery keeps the order
+  wrappers: [once_many]
+  steps:
+    - start: {keys: [a, b, c]}
+    - actions: {a: return, b: throw}
+    - ended: {commit: 1, items: [{outcome: ran}, {outcome: failed}, {outcome: in_progress}]}
+    - record: {key: b, is: absent}
+    - record: {key: c, is: absent}
+    - start: {keys: [b, c]}
+    - began: {keys: [b]}
+    - open: {value: '"b"'}
+    - began: {keys: [c], may_have_run: false}
+    - open: {value: '"c"'}
+    - ended: {commit: 2}
+
+- name: no item starts after one that is held
+  wrappers: [once_many]
+  steps:
+    - hold: {key: busy}
+    - call: {keys: [busy, k], ended: {commit: 0, items: [{outcome: in_progress}, {outcome: in_progress}]}}
+    - record: absent
+
+- name: an item that is not started keeps the trace of an earlier attempt
+  wrappers: [once_many]
+  steps:
+    - given: took over
+    - hold: {key: busy}
+    - call: {keys: [busy, k], ended: {commit: 0}}
+    - record: trace
+
+- name: an invalid key does not stop the later items
+  wrappers: [once_many]
+  each: {key: [" ", undefined]}
+  steps:
+    - call:
+        keys: [$key, k]
+        began: {keys: [k]}
+        action: {}
+        ended: {commit: 0, items: [{outcome: refused}, {outcome: ran}]}
+
+- name: a result that is not recorded yet does not stop the later items
+  wrappers: [once_many]
+  client: {timeout_ms: 1000}
+  steps:
+    - fault: {op: complete, key: a, do: {answer: no_leader}, lasts: true}
+    - start: {keys: [a, b]}
+    - actions: {a: return, b: return}
+    - ended: {commit: 0, items: [{outcome: not_recorded}, {outcome: {any: [ran, not_recorded]}}]}
 
 - name: no items are no error
   wrappers: [once_many]

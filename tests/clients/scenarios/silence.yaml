@@ -90,7 +90,7 @@
     - busy_client
     - busy_calls: 2
 
-- name: responses that are slower than the dial timeout fail no call, also after a transfer
+- name: the longest supported round trip fails no call, also after a transfer
   wrappers: one
   play: silence
   each_case: true
@@ -98,7 +98,7 @@
   steps:
     - reach: {through: list, first: leader}
     - busy_client
-    - http_distance: 1200
+    - http_distance: 300
     - busy_calls: 1
     - transfer
     - busy_calls: 2

@@ -209,3 +209,16 @@
   steps:
     - stored: {payload: {type: application/vnd.tenure.run, body: AQAAAAJoaQ==, attributes: {exit-code: "3"}}}
     - call: {ended: {exit: 3, value: hi}}
+
+- name: a placeholder for a missing value is no key
+  wrappers: [once, consume, lease, once_many]
+  each: {key: &placeholders [undefined, "null", None, "[object Object]"]}
+  steps:
+    - call: {key: $key, ended: {outcome: refused}}
+    - record: {key: $key, is: absent}
+
+- name: a placeholder can name a lock
+  wrappers: [lock]
+  each: {key: *placeholders}
+  steps:
+    - call: {key: $key, action: {}, ended: {outcome: ok}}

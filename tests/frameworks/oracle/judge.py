@@ -35,7 +35,11 @@ def judge(stage: Stage, handler: Handler) -> Iterator[str]:
     keyed = stage.send(trial, handler, has_key=True)
     retry = stage.send(trial, repaired, has_key=True)
     yield from _compare(case, keyed)
-    if keyed.status in STORED:
+    # With a request's receipt, a client may store a handled error that has written nothing.
+    may_store = handler.ending != "handled" or (
+        stage.setup.has_request_receipt and retry.is_replayed
+    )
+    if keyed.status in STORED and may_store:
         if retry != Seen(keyed.status, True, keyed.rows, keyed.mails):
             yield f"not replayed: {keyed}, then {retry}"
         return

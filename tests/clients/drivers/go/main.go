@@ -11,6 +11,7 @@ import (
 	"log"
 	"maps"
 	"os"
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -31,7 +32,7 @@ type line struct {
 	OnError                        string `json:"on_error"`
 	Stubborn, Together, Keep, Stop bool
 	UntilLost                      bool `json:"until_lost"`
-	Strict                         bool
+	Strict, Asks, Independent      bool
 	ReturnEarly                    bool `json:"return_early"`
 	First                          *line
 	Holder                         string
@@ -181,6 +182,12 @@ func (l *line) perform(ctx context.Context) report {
 	return report{"outcome": "unsupported"}
 }
 
+// peek reads MayHaveRun without counting as the action's question.
+func peek(lease *tenure.Lease) bool {
+	grant := reflect.ValueOf(lease).Elem().FieldByName("grant").Elem()
+	return grant.FieldByName("TookOver").Len() > 0 || grant.FieldByName("Resumed").Bool()
+}
+
 // await reports that an action has begun, and waits at its gate. Only the end of ctx stops it.
 func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease) (*line, error) {
 	number, gate := lastGate.Add(1), make(chan *line, 1)
@@ -188,7 +195,7 @@ func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease)
 	defer gates.Delete(number)
 	keys, mayHaveRun := []string{}, false
 	for _, lease := range leases {
-		keys, mayHaveRun = append(keys, lease.Name().Key), mayHaveRun || lease.MayHaveRun()
+		keys, mayHaveRun = append(keys, lease.Name().Key), mayHaveRun || peek(lease)
 	}
 	all := report{"gate": number, "keys": keys, "may_have_run": mayHaveRun}
 	maps.Copy(all, began)
@@ -204,9 +211,15 @@ func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease)
 			open.First.report(open.First.perform(l.inAction))
 		}
 		for _, lease := range leases {
+			if open.Asks {
+				lease.MayHaveRun()
+			}
 			if open.Keep {
 				lease.Keep()
 			}
+		}
+		if open.Asks && l.held != nil {
+			l.held.MayHaveRun()
 		}
 		if open.Keep && l.held != nil {
 			l.held.Keep()

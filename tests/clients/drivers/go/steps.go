@@ -23,6 +23,7 @@ func (l *line) options() (all []tenure.Option) {
 	add(l.Attempt != "", tenure.WithAttempt(l.Attempt))
 	add(l.OnError != "", tenure.WithOnError(tenure.Ending(l.OnError)))
 	add(l.ReturnEarly, tenure.WithReturnEarly())
+	add(l.Independent, tenure.WithIndependent())
 	add(l.Strict, tenure.WithStrictResults())
 	add(l.MaxHoldMs != 0, tenure.WithMaxHold(l.MaxHoldMs.duration()))
 	add(l.Holder != "", tenure.WithHolder(l.Holder))

@@ -193,7 +193,7 @@ class Tasks:
             await self.act(step)
             return given
 
-        options = protocol.arguments(step, "lease_ms", "together")
+        options = protocol.arguments(step, "lease_ms", "together", "independent")
         client = self.clients[step["client"]]
         outcomes = await client.once_many(step["scope"], step["keys"], str, action, **options)
         return protocol.outcome_of(outcomes, step)

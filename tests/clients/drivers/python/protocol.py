@@ -98,12 +98,16 @@ def type_of(step: Fields) -> Type:
 
 def began(leases: Leases) -> Fields:
     """What the line of a gate says."""
-    may_have_run = any(lease.may_have_run for lease in leases)
+    # The public property would count as asking, which changes how the lease ends.
+    grants = [(it if isinstance(it, tenure.Held) else it._lease).acquired for it in leases]
+    may_have_run = any(grant.took_over is not None or grant.resumed for grant in grants)
     return {"keys": [lease.key for lease in leases], "may_have_run": may_have_run}
 
 
 def prepare(how: Fields, leases: Leases) -> None:
     """The first things that an action does when its gate opens."""
+    if how.get("asks"):
+        _ = [lease.may_have_run for lease in leases]
     if how.get("keep"):
         for lease in leases:
             lease.keep()

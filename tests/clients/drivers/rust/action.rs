@@ -17,12 +17,13 @@ pub(crate) async fn pass(
     leases: &[LeaseHandle],
 ) -> anyhow::Result<Line> {
     let keys: Vec<_> = leases.iter().map(|lease| lease.name().key()).collect();
-    let may_have_run = leases.iter().any(LeaseHandle::may_have_run);
+    let may_have_run = leases.iter().any(LeaseHandle::peek_may_have_run);
     let mut seen = json!({ "keys": keys, "may_have_run": may_have_run });
     if let (Some("lock"), [lock]) = (step.text("do"), leases) {
         seen = with(with(seen, "token", lock.token().get()), "slot", lock.slot());
     }
     let open = driver.gate(step, seen).await;
+    ask(&open, leases);
     let open = receipts::transact(driver, step, leases.first(), open).await?;
     if open.flag("keep") || open.text("then") == Some("unsure") {
         leases.iter().for_each(LeaseHandle::keep);
@@ -40,6 +41,13 @@ pub(crate) async fn pass(
         report(id, performed.unwrap_or_else(|error| of_action(&error)));
     }
     Ok(open)
+}
+
+/// Reads `may_have_run` as a program that checks first does, if the `open` says so.
+pub(crate) fn ask<'a>(open: &Line, leases: impl IntoIterator<Item = &'a LeaseHandle>) {
+    for lease in leases.into_iter().filter(|_| open.flag("asks")) {
+        let _ = lease.may_have_run();
+    }
 }
 
 /// The `open` of an action that returns.

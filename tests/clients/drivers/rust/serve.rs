@@ -137,9 +137,10 @@ async fn handle(driver: &Arc<Driver>, step: &Line, request: Request) -> anyhow::
         "method": parts.method.as_str(),
         "target": parts.uri.to_string(),
         "body": BASE64_STANDARD.encode(to_bytes(body, usize::MAX).await?),
-        "may_have_run": lease.is_some_and(LeaseHandle::may_have_run),
+        "may_have_run": lease.is_some_and(LeaseHandle::peek_may_have_run),
     });
     let open = driver.gate(step, seen).await;
+    action::ask(&open, lease);
     let open = receipts::transact(driver, step, lease, open).await?;
     if let Some(lease) = lease.filter(|_| open.flag("keep")) {
         lease.keep();

@@ -10,9 +10,9 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tenure_client::receipts::SCHEMA;
 use tenure_client::{
-    At, CallError, Client, ClientTls, Codec, CompleteError, Extend, ExtendOutcome, Fingerprint,
-    Key, LeaseRequest, Leased, Name, NotKept, OnError, Once, OnceError, OnceMany, Outcomes,
-    Payload, Replay, Token, blocking, portable_fingerprint,
+    At, CallError, Cause, Client, ClientTls, Codec, CompleteError, Extend, ExtendOutcome,
+    Fingerprint, Key, LeaseRequest, Leased, Name, NotKept, OnError, Once, OnceError, OnceMany,
+    Outcomes, Payload, Replay, Token, blocking, portable_fingerprint,
 };
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -180,6 +180,7 @@ fn set_lease(request: LeaseRequest, step: &Line) -> LeaseRequest {
 }
 
 fn set_many(many: OnceMany<String>, step: &Line) -> OnceMany<String> {
+    let many = if step.flag("independent") { many.independent() } else { many };
     set!(many, lease: step.millis("lease_ms"))
 }
 
@@ -238,11 +239,12 @@ async fn once<T: Type>(driver: &Arc<Driver>, step: &Line) -> Performed {
 
 async fn lease(driver: &Arc<Driver>, step: &Line) -> Performed {
     let request = driver.client(step)?.lease_for(step.need("scope")?, &*key(step)?);
-    let lease = match set_lease(request, step).acquire().await {
+    let mut lease = match set_lease(request, step).acquire().await {
         Ok(Leased::Held(lease)) => lease,
         Ok(Leased::Replay(replay)) => return Ok(replayed(&replay)),
         Err(error) => return Ok(outcome::of_lease(&error)),
     };
+    lease.end_on_drop(on_error(step).map_or(Cause::Failed, Cause::Chosen));
     let open = action::pass(driver, step, &[lease.handle()]).await?;
     let value = open.text("value").unwrap_or("null");
     Ok(match open.text("then") {
@@ -290,11 +292,12 @@ impl Thread<'_> {
     fn lease(&self, client: &blocking::Client) -> Performed {
         let Self { driver, step, runtime } = *self;
         let request = client.lease_for(step.need("scope")?, &*key(step)?);
-        let lease = match request.with(|request| set_lease(request, step)).acquire() {
+        let mut lease = match request.with(|request| set_lease(request, step)).acquire() {
             Ok(Leased::Held(lease)) => lease,
             Ok(Leased::Replay(replay)) => return Ok(replayed(&replay)),
             Err(error) => return Ok(outcome::of_lease(&error)),
         };
+        lease.end_on_drop(on_error(step).map_or(Cause::Failed, Cause::Chosen));
         let open = runtime.block_on(action::pass(driver, step, &[lease.handle()]))?;
         let value = open.text("value").unwrap_or("null");
         Ok(match open.text("then") {

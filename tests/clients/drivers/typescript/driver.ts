@@ -23,7 +23,7 @@ import { schema, sweep } from "tenure/receipts";
 import { connected } from "./databases.js";
 import { outcomeOf } from "./outcomes.js";
 import { invoke } from "./powertools.js";
-import { type Ended, Gates, type Open, type Step, say } from "./protocol.js";
+import { type Ended, Gates, type Open, type Step, peek, say } from "./protocol.js";
 import { serve } from "./serve.js";
 import { type Type, showJson, typeOf } from "./values.js";
 
@@ -42,7 +42,7 @@ function optionsOf(step: Step, signal: AbortSignal) {
 
 function act(step: Step, leases: Lease[], signal: AbortSignal): Promise<Open> {
   const keys = leases.map(({ key }) => key);
-  const report = { keys, may_have_run: leases.some(({ mayHaveRun }) => mayHaveRun) };
+  const report = { keys, may_have_run: leases.some(peek) };
   return gates.pass(step, report, leases, step.stubborn === true ? undefined : signal);
 }
 
@@ -161,7 +161,8 @@ const STEPS: Record<string, Perform | undefined> = {
 
   once_many: async (step, signal) => {
     const { client } = clientOf(step);
-    const options = { leaseMs: step.lease_ms, ttlMs: step.ttl_ms, signal };
+    const { independent, lease_ms: leaseMs, ttl_ms: ttlMs } = step;
+    const options = { independent, leaseMs, ttlMs, signal };
     const one = (key: string, lease: Lease) => act(step, [lease], signal).then(() => key);
     const all = (keys: string[], leases: Lease[]) => act(step, leases, signal).then(() => keys);
     const { committable, outcomes } = await (step.together === true

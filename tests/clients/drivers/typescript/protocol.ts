@@ -3,7 +3,7 @@
 import { once } from "node:events";
 import { setTimeout } from "node:timers/promises";
 
-import { Lease, type Lock, type PgClient, Unsure } from "tenure";
+import { type HeldLock, Lease, type PgClient, Unsure } from "tenure";
 
 import { type Database, connected } from "./databases.js";
 import { showJson } from "./values.js";
@@ -33,6 +33,7 @@ export interface Step {
   readonly less?: string;
   readonly stubborn?: boolean;
   readonly together?: boolean;
+  readonly independent?: boolean;
   readonly portable?: boolean;
   readonly function: string;
   readonly event: object;
@@ -61,6 +62,7 @@ export interface Step {
 export interface Open {
   readonly gate: number;
   readonly keep?: boolean;
+  readonly asks?: boolean;
   readonly until_lost?: boolean;
   readonly stop?: boolean;
   readonly block_ms?: number;
@@ -105,7 +107,7 @@ export class Gates {
   async pass(
     step: Step,
     report: object,
-    leases: readonly (Lease | Lock)[],
+    leases: readonly (Lease | HeldLock)[],
     signal?: AbortSignal,
   ): Promise<Open> {
     const gate = (this.#count += 1);
@@ -118,6 +120,9 @@ export class Gates {
       }
       say({ id: step.id, gate, ...report });
     });
+    if (open.asks === true) {
+      leases.map(({ mayHaveRun }) => mayHaveRun);
+    }
     for (const lease of open.keep === true ? leases : []) {
       lease.keep();
     }
@@ -161,4 +166,9 @@ export class Gates {
       return { caught: true };
     }
   }
+}
+
+/** Reads `mayHaveRun` without counting as the action's question. */
+export function peek({ acquired }: Lease): boolean {
+  return acquired.tookOver !== null || acquired.resumed;
 }

@@ -22,7 +22,7 @@ import * as forExpress from "tenure/express";
 import * as forFastify from "tenure/fastify";
 import * as forHono from "tenure/hono";
 
-import type { Gates, Step } from "./protocol.js";
+import { type Gates, type Step, peek } from "./protocol.js";
 
 /** The fields of a request that the outer middleware copies, and their names in the response. */
 const COPIED = [
@@ -241,7 +241,7 @@ export async function serve(
 ): Promise<{ port: number; stop: () => Promise<void> }> {
   const handle: Handle = async (method, target, bytes, lease) => {
     const body = Buffer.from(bytes).toString("base64");
-    const report = { method, target, body, may_have_run: lease?.mayHaveRun ?? false };
+    const report = { method, target, body, may_have_run: lease !== undefined && peek(lease) };
     const open = await gates.pass(step, report, lease ? [lease] : []);
     const { headers = [], send, status = 200 } = open;
     const chunks = (open.chunks ?? []).map((chunk) => Buffer.from(chunk, "base64"));

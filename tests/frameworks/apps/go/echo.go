@@ -1,9 +1,7 @@
 package main
 
 import (
-	"context"
 	"net/http"
-	"os"
 	"runtime"
 
 	"github.com/labstack/echo/v4"
@@ -39,19 +37,6 @@ func withEcho(once *idempotency.Middleware) http.Handler {
 		handle := func(c echo.Context) error { recordEffect(c.Request()); return answer(c) }
 		e.POST("/bare/"+name, handle)
 		e.POST("/once/"+name, handle, tenureecho.Middleware(once))
-		e.POST("/wrapped/"+name, handle, dropLateErrors, echo.WrapMiddleware(once.Wrap))
 	}
 	return e
-}
-
-// dropLateErrors renders no error for a client that has left, and reports the end of the request.
-func dropLateErrors(next echo.HandlerFunc) echo.HandlerFunc {
-	return func(c echo.Context) error {
-		r := c.Request()
-		context.AfterFunc(r.Context(), func() { os.WriteFile(effectsOf(r)+".left", nil, 0o600) })
-		if err := next(c); r.Context().Err() == nil {
-			return err
-		}
-		return nil
-	}
 }

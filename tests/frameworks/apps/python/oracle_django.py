@@ -81,8 +81,10 @@ settings.configure(
         "handlers": {"console": {"class": "logging.StreamHandler"}},
         "root": {"handlers": ["console"]},
     },
-    MIDDLEWARE=[f"{__name__}.ExceptionHandler"]
-    + ["tenure.django.middleware.Idempotency"] * HAS_RECEIPTS,
+    MIDDLEWARE=[
+        f"{__name__}.ExceptionHandler",
+        "tenure.django." + ("middleware.Idempotency" if HAS_RECEIPTS else "responses.ReportErrors"),
+    ],
     TENURE_IDEMPOTENCY={
         "service": "shop",
         "client": client,

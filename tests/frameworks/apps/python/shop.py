@@ -24,7 +24,10 @@ client = Client()
 
 def effect(request: HttpRequest) -> None:
     lease = current_lease()
-    is_told = lease.may_have_run if lease else "Tenure-Took-Over" in request.headers
+    is_told = "Tenure-Took-Over" in request.headers
+    if lease:
+        # Reading may_have_run would change how the lease ends after an error.
+        is_told = lease.acquired.took_over is not None or lease.acquired.resumed
     with (EFFECTS / request.headers["Idempotency-Key"]).open("a") as file:
         file.write("told\n" if is_told else "ran\n")
 

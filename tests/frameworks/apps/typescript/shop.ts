@@ -21,7 +21,8 @@ function fileOf({ headers }: Request): string {
 }
 
 export function haveEffect(request: Request, lease: Lease | undefined): void {
-  appendFileSync(fileOf(request), lease?.mayHaveRun === true ? "told\n" : "ran\n");
+  // After a read of `mayHaveRun`, every error would abandon the lease.
+  appendFileSync(fileOf(request), lease?.acquired.tookOver ? "told\n" : "ran\n");
 }
 
 export async function awaitGo(request: Request): Promise<void> {

@@ -53,7 +53,7 @@ final class Gates {
       Step step, List<Lease> leases, Map<String, Object> fields) {
     Map<String, Object> all = new HashMap<>(fields);
     all.put("keys", leases.stream().map(lease -> lease.name().key()).toList());
-    all.put("may_have_run", leases.stream().anyMatch(Lease::mayHaveRun));
+    all.put("may_have_run", leases.stream().anyMatch(Leases::mayHaveRunUnasked));
     return report(step, all);
   }
 
@@ -80,6 +80,9 @@ final class Gates {
         new Step(
             Databases.transact(
                 opening.line, leases.get(0), fields -> arrive(step, leases, fields).join().line));
+    if (how.is("asks")) {
+      leases.forEach(Lease::mayHaveRun);
+    }
     if (step.text("do").equals("consume") && how.is("stop")) {
       // A lost lease does not interrupt its action, which stops by checking it.
       leases.get(0).lost().toCompletableFuture().join();

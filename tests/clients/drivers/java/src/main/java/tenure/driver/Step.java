@@ -78,6 +78,7 @@ final class Step {
             .fingerprint(line.path("fingerprint").stringValue(null))
             .attempt(line.path("attempt").stringValue(null))
             .returnEarly(is("return_early"))
+            .independent(is("independent"))
             .strictResults(is("strict"));
     options = duration("lease_ms").map(options::lease).orElse(options);
     options = duration("ttl_ms").map(options::ttl).orElse(options);

@@ -16,7 +16,9 @@ final class Effects {
   private Effects() {}
 
   static void add(String key, Lease lease) throws IOException {
-    String line = lease != null && lease.mayHaveRun() ? "told\n" : "ran\n";
+    // Calling mayHaveRun() would change how the lease ends.
+    String line =
+        lease != null && lease.toString().contains("mayHaveRun=true") ? "told\n" : "ran\n";
     Files.writeString(FOLDER.resolve(key), line, CREATE, APPEND);
   }
 

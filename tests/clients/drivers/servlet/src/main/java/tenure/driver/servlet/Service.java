@@ -34,6 +34,7 @@ import tenure.Ending;
 import tenure.Lease;
 import tenure.Tenure;
 import tenure.driver.Databases;
+import tenure.driver.Leases;
 import tenure.spring.web.IdempotencyFilter;
 import tenure.spring.web.Problem;
 import tools.jackson.databind.JsonNode;
@@ -188,11 +189,14 @@ final class Service {
                   "body",
                   Base64.getEncoder().encodeToString(request.getInputStream().readAllBytes()),
                   "may_have_run",
-                  lease != null && lease.mayHaveRun()));
+                  lease != null && Leases.mayHaveRunUnasked(lease)));
       try {
         how = Databases.transact(how, lease, gate);
       } catch (Exception e) {
         throw new ServletException(e);
+      }
+      if (lease != null && how.path("asks").asBoolean(false)) {
+        var unused = lease.mayHaveRun();
       }
       if (lease != null && how.path("keep").asBoolean(false)) {
         lease.keep();
