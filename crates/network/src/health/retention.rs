@@ -57,7 +57,8 @@ pub(crate) struct Decision {
 pub(crate) fn decide(facts: &Facts, bytes_after: impl Fn(u64) -> u64) -> Decision {
     let Facts { first, last, covered, interval, snapshot_bytes, spare_bytes, .. } = *facts;
     let purged = first.saturating_sub(1);
-    // The rest is for the state, and for purged entries that no compaction has removed yet.
+    // The log may take a quarter of the available space. The rest is for the state, and for purged
+    // entries that no compaction has removed yet.
     let room = match spare_bytes {
         0 => 0,
         _ => spare_bytes.saturating_add(bytes_after(purged)) / 4,
