@@ -20,15 +20,16 @@ Send any request to any node, as JSON. In a secured cluster, use HTTPS and add
 Each node serves the [OpenAPI document](../../crates/api/openapi.json) at `/openapi.json`.
 
 - A field marked `?` is optional. A field without a type is one of the
-  [common fields](#common-fields). Fields that need an explanation follow in a nested list.
+  [common fields](#common-fields), or else a string.
+- Responses and errors about records and credentials usually also have `at` ([At](#at)).
 - Unknown or repeated fields in a request are refused. A `null` field counts as omitted.
 - Tokens, IDs and counts are at most 2^53 - 1, so JSON parsers read them exactly.
-- Fields that end in `_ms` are in milliseconds.
+- Fields that end in `_ms` are integers, in milliseconds. `http` and `rpc` are `host:port`.
 - Percent-encode `{scope}` and `{key}` in paths, including `/` as `%2F`.
 - `HEAD` works wherever `GET` does, and `OPTIONS` on `/livez` and `/readyz`.
   Other methods get 405, and unknown paths get 404.
 - A request gets 403 if its `Origin` is not the node's own, or if its `Host` is not an IP address,
-  `localhost` or a configured name. `/livez` and `/readyz` are exempt.
+  `localhost` or a configured name. `/livez`, `/readyz` and `/stopz` are exempt.
 - A client that half-closes its connection counts as disconnected, and gets no response."""
 # Errors that routes do not list, by the requests that can get them.
 COMMON_ERRORS = {
@@ -50,7 +51,51 @@ COMMON_ERRORS = {
     "A new command during [an upgrade](../operate/upgrade.md)": ("version_not_finalized",),
 }
 # The OpenAPI document repeats these phrases. The manual states each in one place.
-REPEATED = re.compile(r" Needs cluster version \d+\.|, in milliseconds(?=\.)")
+REPEATED = re.compile(
+    r" Needs cluster version \d+\.|,? in milliseconds(?=[.,])|, up to (24 hours|3650 days)(?=\.)"
+    r"| Omitted if empty\."
+)
+# The descriptions of these fields only spell out their names, or repeat errors.md.
+SELF_EVIDENT = {
+    "applied_index",
+    "cause",
+    "cluster_version",
+    "committed_index",
+    "created_ms",
+    "deleted",
+    "field",
+    "http",
+    "last_index",
+    "lease_left_ms",
+    "rpc",
+    "term",
+    "verb",
+}
+# Operators use these routes through a command, so only the OpenAPI document has their fields.
+COMMANDS = {
+    "POST /v1/purge": "`tenure purge`",
+    "POST /v1/log-name": "`tenure log-name`",
+    "GET /v1/scopes/{scope}/keys/{key}/history": "`tenure history`",
+    "GET /v1/cluster/history": "`tenure top`",
+    "GET /v1/cluster/time": "`tenure erase --completed-since`",
+    "POST /v1/cluster/members": "`tenure cluster add`",
+    "POST /v1/cluster/members/{id}/address": "`tenure cluster address`",
+    "POST /v1/cluster/members/{id}/promote": "`tenure cluster promote`",
+    "DELETE /v1/cluster/members/{id}": "`tenure cluster remove`",
+    "POST /v1/cluster/prefer": "`tenure cluster prefer`",
+    "POST /v1/cluster/transfer": "`tenure cluster transfer`",
+    "POST /v1/cluster/create": "`tenure cluster create`",
+    "POST /v1/cluster/finalize": "`tenure cluster finalize`",
+    "POST /v1/cluster/scrub": "`tenure erase --scrub`",
+    "POST /v1/cluster/snapshot": "`tenure cluster snapshot`",
+    "POST /v1/backup/confirm": "`tenure backup save`",
+    "GET /v1/policies": "`tenure lease policies`",
+    "POST /v1/policies": "`tenure lease policy`",
+    "PUT /v1/credentials/{id}": "`tenure apply`",
+    "GET /v1/quotas": "`tenure quota list`",
+    "POST /v1/quotas": "`tenure quota set`",
+    "DELETE /v1/quotas": "`tenure quota rm`",
+}
 PROBLEM_FIELDS = ("type", "title", "status", "detail", "code", "retryable", "outcome")
 LARGEST_INTEGER = 2**53 - 1
 LONG_DESCRIPTION = 45
@@ -70,12 +115,6 @@ def anchor(heading: str) -> str:
 
 def codes(names: Iterable[str]) -> str:
     return ", ".join(f"`{name}`" for name in names)
-
-
-def table(head: list[str], rows: list[list[str]]) -> str:
-    lines = [head, ["---"] * len(head), *rows]
-    escaped = ([cell.replace("|", "\\|").replace("<", "&lt;") for cell in line] for line in lines)
-    return "\n".join("| " + " | ".join(line) + " |" for line in escaped)
 
 
 def choices(schema: Json) -> list[Json]:
@@ -112,7 +151,7 @@ def bounds(schema: Json) -> list[str]:
     low, high = schema.get("minimum", 0), schema.get("maximum", LARGEST_INTEGER)
     if high < LARGEST_INTEGER:
         return [f"{low} to {high}"]
-    return [f"from {low}"] if low else []
+    return [f"from {low}"] if low > 1 else []
 
 
 class Reference:
@@ -133,6 +172,7 @@ class Reference:
                 for body in bodies(self.resolved(message)):
                     self.homes.setdefault(name_of(body), title)
         self.common = self.common_fields()
+        self.used: set[str] = set()
 
     def resolved(self, part: Json) -> Json:
         if "$ref" not in part:
@@ -169,7 +209,7 @@ class Reference:
         common: dict[str, tuple[str, str]] = {}
         for (name, (kind, text)), count in counts.most_common():
             is_repeated = count > (1 if len(text) > LONG_DESCRIPTION else 2)
-            if (is_repeated and text) or (count > 5 and kind.startswith("[")):
+            if is_repeated and text and name not in SELF_EVIDENT:
                 common.setdefault(name, (kind, text))
         return common
 
@@ -179,18 +219,23 @@ class Reference:
         below: list[str] = []
         indent = "  " * depth
         for name, field in schema["properties"].items():
+            if name == "at":
+                continue
+            self.used.add(name)
             is_required = name in schema.get("required", [])
             label = f"`{name}{'' if is_required else '?'}`"
             kind, text = self.meaning(field)
             is_common = self.common.get(name) == (kind, text)
-            notes = [] if is_common else [kind]
+            is_implied = kind == ("integer" if name.endswith("_ms") else "string")
+            is_implied &= self.common.get(name, (kind, text))[0] == kind
+            notes = [] if is_common or is_implied else [kind]
             if is_required and "null" in self.types(field):
                 notes.append("nullable")
             if field.get("default"):
                 notes.append(f"default {field['default']}")
             label += f" ({', '.join(notes)})" if notes else ""
             nested = objects(field)
-            if is_common or not (text or nested):
+            if is_common or name in SELF_EVIDENT or not (text or nested):
                 brief.append(label)
             elif len(nested) == 1:
                 below += self.fields(f"{label}: {text}", nested[0], depth + 1)
@@ -272,7 +317,7 @@ class Reference:
 
     def errors(self) -> Iterator[str]:
         yield (
-            "[Errors and exit codes](errors.md) explains each code. "
+            "[Errors and exit codes](errors.md) explains each code and `cause`. "
             "Routes list their errors, except for these common ones:"
         )
         yield "\n".join(f"- {who}: {codes(names)}" for who, names in COMMON_ERRORS.items())
@@ -280,13 +325,21 @@ class Reference:
         lines: list[str] = []
         for name, schema in self.schemas.items():
             fields = schema.get("properties", {}) if is_problem(name) else {}
-            if more := {field: it for field, it in fields.items() if field not in PROBLEM_FIELDS}:
+            known = (*PROBLEM_FIELDS, "at")
+            if more := {field: it for field, it in fields.items() if field not in known}:
                 lines += self.fields(f"`{fields['code']['const']}`:", schema | {"properties": more})
         yield "\n".join(lines)
 
-    def shared_types(self) -> Iterator[str]:
+    def shared_types(self, text: str) -> Iterator[str]:
+        """The types that `text` links to, directly or through another type."""
+        yield "## Types"
+        names = re.findall(r"\[(\w+)\]\(#", text)
+        for name in names:
+            if name in self.schemas and name not in self.homes:
+                below = re.findall(r'schemas/(\w+)"', json.dumps(self.schemas[name]))
+                names += [it for it in below if it not in names]
         for name, schema in self.schemas.items():
-            if name in self.homes or is_problem(name):
+            if name in self.homes or name not in names:
                 continue
             yield f"### {name}"
             yield schema.get("description", "")
@@ -296,27 +349,31 @@ class Reference:
 
     def parts(self) -> Iterator[str]:
         yield HEAD
-        tags = [tag["name"] for tag in self.api["tags"]]
+        routes = {title: it for title, it in self.routes.items() if title not in COMMANDS}
+        tags = dict.fromkeys(route["tags"][0] for route in routes.values())
         links = ", ".join(f"[{tag}](#routes-{tag})" for tag in tags)
+        links += ", and [those behind commands](#routes-behind-commands)"
         yield f"Routes: {links}. See also [headers](#request-headers) and [errors](#errors)."
         for tag in tags:
             yield f"## Routes: {tag}"
-            for title, route in self.routes.items():
+            for title, route in routes.items():
                 if route["tags"][0] == tag:
                     yield f"### `{title}`"
                     yield f"{route['summary']}. {route.get('description', '')}".strip()
                     yield "\n".join(self.facts(title, route))
+        yield "## Routes behind commands"
+        yield "Each command's `--help` explains its route, and the OpenAPI document has the fields."
+        yield "\n".join(f"- `{title}`: {command}" for title, command in COMMANDS.items())
+        errors = list(self.errors())
         yield "## Common fields"
-        rows = [[f"`{name}`", *meaning] for name, meaning in sorted(self.common.items())]
-        yield table(["field", "type", "meaning"], rows)
+        common = sorted(it for it in self.common.items() if it[0] in self.used)
+        yield "\n".join(f"- `{name}` ({kind}): {text}" for name, (kind, text) in common)
         yield "## Request headers"
         yield "\n".join(self.headers())
         yield "## Response headers"
         yield "\n".join(self.response_headers())
         yield "## Errors"
-        yield from self.errors()
-        yield "## Types"
-        yield from self.shared_types()
+        yield from errors
 
 
 def page() -> str:
@@ -332,7 +389,10 @@ def page() -> str:
         return inline_field(dict(schemas[name]["properties"][field])) | part
 
     api = json.loads(text, object_hook=inline_field)
-    return "\n\n".join(filter(None, Reference(api).parts())) + "\n"
+    reference = Reference(api)
+    parts = list(reference.parts())
+    parts += reference.shared_types("".join(parts))
+    return "\n\n".join(filter(None, parts)) + "\n"
 
 
 if __name__ == "__main__":
