@@ -93,10 +93,7 @@ be added.
 | `no_leader` | `no_quorum` | There is a leader, but a majority of the voters has not responded to it in time. |
 | `no_leader` | `unreachable` | The leader, or the member that you named, cannot be reached from this node. |
 
-The [middleware](../use/middleware.md) has its own responses. The clients for [Rust](../use/rust.md),
-[Python](../../clients/python/README.md), [TypeScript](../../clients/typescript/README.md),
-[Java](../use/java.md) and [Go](../use/go.md) list their
-error types.
+The [middleware](../use/middleware.md#errors) and the [clients](../use/clients.md#errors) have their own errors.
 
 ## Exit codes
 

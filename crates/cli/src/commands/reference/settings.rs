@@ -32,37 +32,41 @@ fn row(flag: &Arg) -> [String; 4] {
     [format!("`--{name}{value}`"), variable.unwrap_or_default(), default, meaning]
 }
 
-/// The table of a command's flags that `wanted` selects.
-fn flags(command: &str, wanted: impl Fn(&Arg) -> bool) -> String {
+/// The rows of a command's flags that `wanted` selects.
+fn rows(command: &str, wanted: impl Fn(&Arg) -> bool) -> Vec<[String; 4]> {
     let mut tenure = help::grouped(Cli::command());
     tenure.build();
     let flags = tenure.find_subcommand(command).unwrap().get_arguments();
-    let flags = flags.filter(|flag| !flag.is_hide_set() && wanted(flag));
-    table(["flag", "variable", "default", "meaning"], flags.map(row))
+    flags.filter(|flag| !flag.is_hide_set() && wanted(flag)).map(row).collect()
+}
+
+/// Drops the variable from a row, because the page derives it from the flag.
+fn without_variable([flag, variable, default, meaning]: [String; 4]) -> [String; 3] {
+    let name = flag.trim_start_matches(['`', '-']).split([' ', '[', '`']).next().unwrap();
+    assert_eq!(variable, format!("`TENURE_{}`", name.to_uppercase().replace('-', "_")));
+    [flag, default, meaning]
 }
 
 #[test]
 fn the_page_of_settings_has_those_of_the_code() {
-    let is_common = |flag: &Arg| ["help", "version", "output"].contains(&flag.get_id().as_str());
     let node = HEADINGS.iter().map(|&heading| {
-        let table = flags("server", |flag| flag.get_help_heading() == Some(heading));
+        let flags = rows("server", |flag| flag.get_help_heading() == Some(heading));
+        let table = table(["flag", "default", "meaning"], flags.into_iter().map(without_variable));
         format!("### {heading}\n\n{table}")
     });
     let node = node.collect::<Vec<_>>().join("\n");
-    let client = flags("acquire", |flag| {
+    let client = rows("acquire", |flag| {
         flag.get_id() == "output" || matches!(flag.get_help_heading(), Some("Cluster" | "Access"))
     });
-    let run = flags("run", |flag| {
-        !flag.is_positional() && flag.get_help_heading().is_none() && !is_common(flag)
-    });
+    let client = table(["flag", "variable", "default", "meaning"], client);
     let page = format!(
         "# Settings
 
 ## A node
 
 `tenure server` and `tenure doctor` take these settings. A flag overrides its environment variable, which overrides
-the TOML file of `--config`. The file's keys are the flag names, such as `data_dir` or `data-dir`. `--id`, `--http`,
-`--rpc` and `--data-dir` are required. [Input](input.md) has the syntax of lists, addresses and durations.
+the TOML file of `--config`. The flag `--data-dir` has the variable `TENURE_DATA_DIR` and the key `data_dir` or `data-dir`,
+and so on for every flag. `--id`, `--http`, `--rpc` and `--data-dir` are required. [Input](input.md) has the syntax of lists, addresses and durations.
 
 Paths in the file are relative to its directory. If that is `/etc/NAME`, the data and the audit log go to
 `/var/lib/NAME`, and the socket to `/run/NAME`.
@@ -75,16 +79,9 @@ and their default deadline is 30 s. They also default to the HTTP ports, 127.0.0
 `tenure COMMAND --help` lists each command's other flags.
 
 {client}
-## tenure run
-
-[`tenure run`](../use/run.md) also takes these flags.
-
-{run}
 ## Clients
 
-The settings of the [proxy](../use/proxy.md), the [middleware](../use/middleware.md) and the clients for
-[Rust](../use/rust.md), [Python](../../clients/python/README.md), [TypeScript](../../clients/typescript/README.md),
-[Java](../use/java.md) and [Go](../use/go.md) are on their pages. They share [their defaults](limits.md#clients).
+The proxy, the middleware and the client libraries have their settings on their own pages, and share [these defaults](limits.md#clients).
 "
     );
     check_page("settings", &page);
