@@ -1,3 +1,10 @@
+// A Kafka consumer that packs each order once.
+//
+// Kafka has no retry limit, so a message goes to the topic orders-dead after three failures. Create
+// that topic and orders first. Only the message's key and value are copied, so add its headers if
+// you need them. After a consumer is killed, Kafka reassigns its partitions when the session
+// timeout has passed. franz-go sends its heartbeats in the background, so no timeout bounds the
+// wait.
 package main
 
 import (

@@ -1,6 +1,9 @@
 """A NATS JetStream consumer that packs each order once.
 
-`parse` and `apack` are your code. docs/use/queues.md has the broker's settings.
+`parse` and `apack` are your code. docs/use/queues.md explains the call.
+
+Raise `ack_wait` above your longest call, and set `max_deliver`, which has no limit by default. NATS
+reports dead messages as advisories.
 """
 
 import asyncio

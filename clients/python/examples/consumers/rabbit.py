@@ -1,6 +1,10 @@
 """A RabbitMQ consumer that packs each order once.
 
-`parse` and `pack` are your code. docs/use/queues.md has the broker's settings.
+`parse` and `pack` are your code. docs/use/queues.md explains the call.
+
+Use a quorum queue, which has a delivery limit, with a dead-letter exchange. `consumer_timeout` (30
+minutes) bounds the wait. pika sends no heartbeats during a call, so keep `heartbeat` (60 seconds)
+above each call's time.
 """
 
 import logging

@@ -1,6 +1,9 @@
 """An SQS consumer that packs each order once.
 
-`parse` and `pack` are your code. docs/use/queues.md has the broker's settings.
+`parse` and `pack` are your code. docs/use/queues.md explains the call.
+
+Give the queue a redrive policy, and raise its visibility timeout above your longest call. SQS hides
+a message for at most 12 hours.
 """
 
 import logging

@@ -1,5 +1,11 @@
 // A Kafka consumer that packs each order once.
-// `orders.mjs` is your code. docs/use/queues.md has the broker's settings.
+// `orders.mjs` is your code. docs/use/queues.md explains the call.
+//
+// Kafka has no retry limit, so a message goes to the topic orders-dead after three failures. Create
+// that topic and orders first. Only the message's key and value are copied, so add its headers if
+// you need them. After a consumer is killed, Kafka reassigns its partitions when the session
+// timeout has passed. kafkajs sends no heartbeats during a call, so raise `sessionTimeout` above
+// your longest call.
 import { setTimeout } from "node:timers/promises";
 import { Kafka } from "kafkajs";
 import { Client, FingerprintMismatch, RetryLater } from "tenure";

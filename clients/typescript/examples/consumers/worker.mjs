@@ -1,5 +1,8 @@
 // A BullMQ worker that packs each order once.
-// `orders.mjs` is your code. docs/use/queues.md has the broker's settings.
+// `orders.mjs` is your code. docs/use/queues.md explains the call.
+//
+// It defers a job with `moveToDelayed`, which counts no attempt. BullMQ retries your own errors
+// only if the producer sets `attempts`.
 import { DelayedError, UnrecoverableError, Worker } from "bullmq";
 import { Client, FingerprintMismatch, RetryLater } from "tenure";
 import { pack } from "./orders.mjs";

@@ -14,6 +14,13 @@ import tenure.Options;
 import tenure.RetryLaterException;
 import tenure.Tenure;
 
+/**
+ * A RabbitMQ consumer that packs each order once. Use a quorum queue, which has a delivery limit,
+ * with a dead-letter exchange. {@code consumer_timeout} (30 minutes) bounds the wait.
+ *
+ * <p>It rejects failures itself. Spring Boot 3.5 nacks them, which from RabbitMQ 4.3 does not count
+ * toward the delivery limit.
+ */
 @Component
 class OrderListener {
   @Autowired Tenure tenure;
