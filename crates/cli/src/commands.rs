@@ -132,6 +132,9 @@ pub(crate) enum Command {
     /// process group. Under cron or systemd, CMD has its own process group. CMD has finished when
     /// it has exited and its output is closed.
     ///
+    /// An exit code from 129 to 192 counts as death by a signal. Output that cannot be written
+    /// cancels the run, but a reader that has gone, such as `head`, is no failure.
+    ///
     /// At a terminal, CMD stays in the caller's process group. It can read standard input and
     /// /dev/tty, so sudo and ssh can ask for a password. Pass `--stdin /dev/null` to give it no
     /// input. Its standard output and standard error are pipes, because they are recorded, so a

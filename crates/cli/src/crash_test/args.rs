@@ -42,6 +42,14 @@ pub(crate) struct Args {
     #[arg(long, value_name = "CMD", requires = "pending")]
     pub(super) send: Option<String>,
     /// Shell command that prints the number of messages that are queued or unacknowledged
+    ///
+    /// For RabbitMQ, ask rabbitmqctl: the management API's number is seconds late, and a passive
+    /// declare omits unacknowledged messages. For Redis streams, `redis-cli xlen` works if the
+    /// consumer deletes each message when it acknowledges it. For Kafka, print the group's lag,
+    /// summed over the partitions.
+    ///
+    /// With --url, a request is finished only when this command prints 0. For example, count the
+    /// unfinished rows of a table of jobs.
     #[arg(long, value_name = "CMD")]
     pub(super) pending: Option<String>,
     /// Shell command that prints the number of effects of {key} or {number}, or their sum; may be repeated
@@ -49,14 +57,33 @@ pub(crate) struct Args {
     /// A signed decimal is compared by magnitude, so -25.00 instead of -12.50 is a repeat. The
     /// command must exit with 0. It may exit with 1 only if it prints 0 and no error, as `grep -c`
     /// does.
+    ///
+    /// Print no heading. The number must be 0 before the request, so to watch a balance, create a
+    /// fresh account in --before. The command also runs while the service waits for the response to
+    /// a commit: keep it fast, and read the database directly, not through the service.
     #[arg(long, value_name = "CMD", required = true)]
     pub(super) count: Vec<String>,
     /// Relay and break the connections to the database whose URL, host:port or port is in this
     /// environment variable; may be repeated
+    ///
+    /// The relay decodes PostgreSQL, MySQL, MariaDB, MongoDB and Redis, including prepared
+    /// statements. Turn TLS and compression off. For MySQL, use the host 127.0.0.1, because many
+    /// drivers take localhost for a Unix socket. For MongoDB, set directConnection=true, or the
+    /// driver of a replica set bypasses the relay. Redis must not be in cluster mode.
+    ///
+    /// With --own-lock, each --via must be one of these databases. With Tenure, it can be any
+    /// database that the service reaches over TCP. The relay then breaks only a commit that changes
+    /// a count, and a request that contains the key. For SQLite, leave out --via.
+    ///
+    /// The form 'host=H port=P' is not read. If the service has the address in a file, start it
+    /// with a script that writes the variable into that file.
     #[arg(long, value_name = "VAR")]
     pub(super) via: Vec<String>,
     /// Forward, count and break the writes to the mock of an HTTP API whose URL is in this
     /// environment variable; may be repeated
+    ///
+    /// Like a payment provider, the test acts once per idempotency key, and refuses a key that
+    /// returns with other parameters. A PUT that repeats an earlier URL and body counts once.
     #[arg(long, value_name = "VAR")]
     pub(super) api: Vec<String>,
     /// Where an --api takes its idempotency key: a header's name, a JSON pointer into the body such
@@ -108,6 +135,9 @@ pub(crate) struct Args {
     ///
     /// The clean requests run on one instance. The second starts before a concurrent trial, and runs
     /// until the next kill.
+    ///
+    /// A duplicate that only reads a hash of the key is not recognized. Start two workers, and pass
+    /// --instances 1 to turn the check off.
     #[arg(long, value_name = "1|2", value_parser = clap::value_parser!(u8).range(1..=2))]
     pub(super) instances: Option<u8>,
     /// For a service in containers: shell command that kills all of them at once, such as
@@ -130,6 +160,10 @@ pub(crate) struct Args {
     /// With a time, the trials also break background work, and wait this long for a missing effect
     /// and before the last count. Without this flag, those trials are skipped, and the verdict is
     /// "not tested" if there are any.
+    ///
+    /// A transaction is always tested if it began before the response and no write of the request
+    /// has committed, because nothing could recover it. If a job in a file or in a container's
+    /// other store does recover it, pass a time.
     #[arg(long, value_name = "DURATION|skip", value_parser = recovery)]
     pub(super) recovery: Option<Recovery>,
     /// Shell command to run before each new key, for example to log in; its output is {before}

@@ -47,6 +47,17 @@ Steps:
   its connections to --via and --api, and its port. If that takes over
   5 seconds, the verdict is \"not tested\".
 
+Retries and restarts:
+  The caller retries after a broken connection, a 5xx, 408, 409, 425,
+  429, and any 4xx with Retry-After. A duplicate may get another
+  successful status than the first request, such as 200 after 201.
+
+  If a process exits after a broken connection, the whole service is
+  restarted, as by a supervisor. The workers of a pool are left to their
+  parent. A thread that dies gets no restart, so its missing effect is a
+  finding. With Tenure, CMD itself must not exit: run it in a loop if
+  it does.
+
 Trials for every service:
   duplicate, concurrent duplicates
       The request is sent again, or four times at once.

@@ -71,6 +71,11 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE")]
     effects: Option<PathBuf>,
     /// Also fail if an effect is repeated after a takeover or a release
+    ///
+    /// Pass this only if the writes are idempotent, as with a receipt or a unique key. With or
+    /// without it, a run is invalid if an effect is missing, came with a stale token, or is
+    /// repeated with the same token or after its result has expired. Records that never finished,
+    /// as after a dropped message, are listed but do not change the verdict.
     #[arg(long)]
     exactly_once: bool,
     /// Directory for the timelines of findings
