@@ -3,6 +3,10 @@
 A query does not update an entity that the session already has. So the entities are reloaded when
 the lock is granted. Expiring them instead would break reads in a task and after the session has
 closed. Where a reload is not possible, a write is first compared with its row.
+
+The reload takes one query per class, and pending changes stay. A session is not reloaded if it has
+more than 100 loaded entities, streams a result, or belongs to another thread or task, or between
+its transactions if it runs ``SET``. A plain JSON value is not reloaded either.
 """
 
 from __future__ import annotations
