@@ -1,5 +1,5 @@
-//! The rules that Tenure adds to openraft's elections. `docs/internals/leadership.md` gives the reason
-//! for each.
+//! The rules that Tenure adds to openraft's elections. `docs/internals/leadership.md` has an overview,
+//! and each module gives its reasons.
 //!
 //! These modules do no I/O, and name the reason for each refusal:
 //!
@@ -25,6 +25,9 @@
 //! | the preferred region | `health::prefer` |
 //! | the dismissal of a leader that has resigned | `autopilot::board` |
 //! | the checks before a transfer, and the successor at a shutdown or removal | `membership::changes` |
+//! | the only lease that a vote request for a transfer overrides | `raft::guards` |
+//! | the connections that a failover opens and closes | `node::failover` |
+//! | the end of forwarded requests, and the leader that responses name | `router::route`, `router` |
 //!
 //! So do the tasks that drive the rules: `raft::leader_watch`, `raft::deposed`, `raft::roles`,
 //! `regions::timing` and `autopilot`.

@@ -4,6 +4,9 @@
 //! A route ends at [`stale`] for listings, at [`replay`] for duplicates, and at [`forward`] if another
 //! node leads. That may end in an [`early`] answer.
 //! [`grants`] and [`logins`] check callers. [`monitor`] and [`audit`] see the answers.
+//!
+//! On the leader's native port, a single command without a wait takes a fast path, which skips the
+//! route. `decides_at_once` in [`decide`] lists the exceptions, so update it when you add a rule.
 
 mod admit;
 mod answer;
@@ -108,7 +111,8 @@ impl Router {
     }
 
     /// The other leader that responses name. Across regions, a node that does not hear it names none,
-    /// so that the clients that have left this node do not return yet.
+    /// so that the clients that have left this node do not return yet. It still forwards and holds
+    /// requests: a quick refusal would make a pool behind a TCP balancer prefer this node.
     pub(crate) fn named_leader(&self) -> Option<NodeAddress> {
         let limit = UNHEARD.max(self.members.heartbeat * 3);
         self.other_leader().filter(|_| {

@@ -107,7 +107,14 @@
 //! older build refuses a newer one ([`OpenError::NewerFormat`]). `tests/fixtures/v1` must open for
 //! ever.
 //!
-//! `docs/internals/storage.md` has the layout of the state, and how dead space is freed.
+//! The state has these column families. `docs/internals/storage.md` says how dead space is freed.
+//!
+//! | column family | key | value |
+//! |---|---|---|
+//! | `records` | name | The record. From 2 KiB, it is compressed separately in a blob file |
+//! | `deadlines` | deadline, name | The record's size, and whether it is in progress |
+//! | `meta` | `lease/`, name | A copy of each record in progress |
+//! | `meta` | `catalog` | Totals, and the progress of indexing |
 //!
 //! # The layout of results
 //!
@@ -123,6 +130,14 @@
 //! | random, 256 bytes | blob files | 432 | 722 | 15.3 | 1.01 | 6.0 |
 //! | | **tables by name** | 350 | 2,348 | 29.5 | 0.02 | 1.0 |
 //! | | tables by deadline | 353 | 612 | 13.8 | 0.93 | 22.2 |
+//!
+//! A service's results resemble each other, so they compress well in shared LZ4 blocks of 16 KiB.
+//! Tables sorted by name cost the most to write, but need the fewest random reads, which are scarce
+//! on cloud volumes. A duplicate takes one read instead of two. A backup of 86 million records is a
+//! sequential read, instead of eight hours at 3,000 IOPS.
+//!
+//! A purge reads only `deadlines`. It deletes each record by name, and the purged part of `deadlines`
+//! as one range.
 //!
 //! Two designs for expiry would save compactions, and were rejected:
 //!

@@ -1,4 +1,4 @@
-/** The receipts of one payment. `docs/internals/receipts.md` describes their format. */
+/** The receipts of one payment. The Python client's `checkout/steps.py` has their format. */
 
 import type { Payload } from "../value/answers.js";
 import { fromUtf8 } from "../value/bytes.js";

@@ -1,4 +1,4 @@
-//! In which region the leader should be.
+//! In which region the leader should be. Callers near the leader save a cross-region round trip.
 
 use tenure_state_machine::placement::{Placement, Preference};
 

@@ -5,6 +5,9 @@
 //!   the entry is of the leader's term, and the voter and those that have synced it are a quorum of
 //!   the latest members in the log. The voter is recorded as seen, as for an acknowledgement.
 //! - A read index is at least the last entry that was offered. A voter may have answered by it.
+//! - Only voters whose region differs from the leader's get offers, and only for commands that write
+//!   to the log. There is none for an operator's command, for an acquire that continues to wait, or
+//!   for a batch in which some command needs no log entry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
 //! The last step of a start. The node checks that it can do no harm, and then takes part in Raft.
+//! Until then it neither stands nor votes: a wiped, copied or outdated disk could vote twice in a
+//! term.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,8 @@
 //! Connects the replacement of a lost leader with the requests that this node forwards.
+//!
+//! A follower dials a candidate that got its pre-vote or asks for its vote. When a suspected leader is
+//! replaced, the follower closes its connections to that leader. Otherwise forwarded requests would
+//! wait for a new connection, or for their timeout.
 
 use std::sync::Arc;
 

@@ -298,6 +298,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         self.dialler.identity.check_candidate(request.last_log_id).map_err(broken)?;
         let (term, silence) = (request.vote.leader_id.term, self.dialler.time.silence());
         let sync = self.dialler.identity.log.sync_latency();
+        // openraft has no hook to delay a candidacy, so it gets a network error for its pre-vote.
         self.dialler.leadership.candidacy.check_due(term, silence, sync).map_err(broken)?;
         let (own, began) = (request.clone(), Instant::now());
         self.dialler.leadership.rivals.lock().check(&own, began).map_err(broken)?;

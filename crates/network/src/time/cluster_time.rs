@@ -36,6 +36,41 @@
 //! The tests in `walk` check this at every step: take any committed stamp, and any anchored leader
 //! that can still commit. The leader's present is ahead of the stamp by at most the time since the
 //! stamp was taken, measured by the fastest clock, plus 1 ms.
+//!
+//! # Proof
+//!
+//! Local replay relies on this (`docs/internals/local-replay.md`). A clock is wrong by at most the
+//! share `e`. Let `i` be an entry that eventually commits, with term `k` and stamp `x`, stamped at
+//! the true time `T_i`. The *line* is `x + 1 ms + (1 + e) × (T - T_i)`.
+//!
+//! **Lemma 1: stamps do not decrease along the log.** A leader starts at or after the last stamp
+//! (*anchor*), and takes its own stamps from one clock, in log order.
+//!
+//! **Lemma 2: only leaders that have `i` matter.** An anchored leader of a later term has committed
+//! its own entry, which follows `i` in the log, so it has `i`. An entry that a leader of an earlier
+//! term stamps after `T_i` cannot commit: it would precede `i`, so it would have existed before
+//! `i`.
+//!
+//! **Lemma 3: no anchored leader of term `k` or later is above the line.** The proof is by
+//! induction on terms. The leader of term `k` uses one clock, whose rate is at most `1 + e`, and
+//! `x` was rounded down by less than 1 ms. A later leader also uses one clock, so it is enough to
+//! show that both of its possible starting points are below the line:
+//!
+//! 1. Its cluster clock is the stamp of `i` or of a later entry (lemma 2). A leader of an earlier
+//!    term took that stamp after `T_i`, and was below the line by induction.
+//! 2. Its estimate counts only if it comes from term `k` or later (*nothing from older terms*). The
+//!    estimate began as a reading, and has since advanced at a rate of at most `1 + e`. There are
+//!    four cases:
+//!    - The reading was taken after `T_i`. It was then below the line by induction.
+//!    - It was taken before `T_i`, and arrived afterwards. It came from the leader of term `k`, so
+//!      it was below `x + 1 ms` when it began to advance.
+//!    - It arrived before `T_i`. The message that brought `i` has replaced or cleared it (*no stale
+//!      estimate*).
+//!    - An applied stamp raised the estimate. That stamp is covered by case 1, or is at most `x`
+//!      (lemma 1).
+//!
+//! So clock errors do not accumulate over a series of leaders. The *cap* only holds clocks back,
+//! and they continue without a jump. The third case covers an estimate that ran on meanwhile.
 
 use std::ops::Range;
 use std::sync::Arc;

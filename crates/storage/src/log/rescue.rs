@@ -2,6 +2,9 @@
 //!
 //! Writes and syncs of such a file still succeed, so a thread looks for the loss. From then until
 //! the log is saved, the writer waits: a write that it reported would not survive a crash.
+//!
+//! A file `WRITTEN-N` marks each file that has a synced record, so that a node refuses to start if
+//! that file was emptied while the node was down.
 
 use std::io;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 A delay alone never causes a second write. A request is resent only if the leader has changed and a
 later request has overtaken it, or if its node responds to no probe while another node does.
-docs/internals/clients.md has the rules.
+crates/api/tests/overdue.json has the rules.
 """
 
 from __future__ import annotations

@@ -1,4 +1,16 @@
-"""The receipts of one payment. ``docs/internals/receipts.md`` describes their format.
+"""The receipts of one payment, whose format the TypeScript client shares.
+
+A checkout has three steps, whose names begin with its own. Their results are JSON:
+
+- ``NAME.quote``: the quote, or none for an invalid cart.
+- ``NAME.order``: ``{"charge": ID, "order": VALUE}``. For a refund or a declined card, ``order`` is
+  null, ``declined`` says which, and the attribute ``refund`` lets the job's SQL find the row.
+- ``NAME.finished``: none. The job skips the payment, and a late retry does not charge.
+
+A refused order rolls back its whole transaction, and a second transaction commits the refund. Both
+claim the same receipt, so a racing holder cannot get another decision. The provider's refund always
+follows that commit. The provider's keys are those of the steps ``NAME.charge`` and
+``NAME.refund.ID``.
 
 As in the protocol of receipts, the logic is written once, as coroutines. With a blocking database
 they never suspend.

@@ -1,4 +1,10 @@
-"""Admits requests without a lease while the cluster is unavailable. No I/O."""
+"""Admits requests without a lease while the cluster is unavailable. No I/O.
+
+Such a request sends nothing to the cluster. A later retry acquires the record, finds the receipt,
+and completes the record. Both the claim and the lock-free read before a 409 or 422 accept a
+request's earlier fingerprints, and those with or without a trailing slash. That read sets a lock
+timeout in the database, so a locked table cannot hold it up.
+"""
 
 from __future__ import annotations
 
