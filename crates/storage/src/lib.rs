@@ -158,9 +158,9 @@
 //!   `src/rocks/wal.rs` tells the two apart.
 //! - The files `log/*.log` are that write-ahead log, not text. An open log saves its contents from
 //!   memory if one is deleted or replaced, or the newest is truncated ([`LogStore::last_loss`]). A
-//!   start refuses a directory without any, but cannot see that one was emptied or removed while
-//!   the log was closed. Only the node's peers notice that, as after a disk was put back to an earlier
-//!   copy. So keep log rotation away from the data directory.
+//!   start refuses a directory without any, or with an emptied one, but cannot see that one was
+//!   removed while the log was closed. Only the node's peers notice that, as after a disk was put back
+//!   to an earlier copy. So keep log rotation away from the data directory.
 //! - A start checks the place and the checksum of every log entry. It cannot leave that for later: a
 //!   node with a damaged entry must not vote as if it had it. It decodes only the entries that are
 //!   not committed or not in the state, unless a raise of the version is not committed yet.

@@ -1,6 +1,7 @@
 //! Forwards requests to the leader, for clients that asked another node.
 //!
 //! Each range of sizes has its own connections, so no heartbeat waits for the transfer of a result.
+//! Tenants share a full connection by taking turns: see `line`.
 
 mod lane;
 mod line;
