@@ -35,6 +35,8 @@ CALLERS = {
     "go": "echo|gin|chi",
 }
 APPS = os.environ.get("TENURE_APPS")
+# The first response of these cases has this status, and no Retry-After.
+REFUSALS = {"gateway": 503, "timeout": 408, "early": 425, "limited": 429}
 
 JAVASCRIPT = """
 let paused;
@@ -113,9 +115,10 @@ class Api:
         key = environ["HTTP_IDEMPOTENCY_KEY"]
         case, is_first = key.partition("-")[0], key not in self._seen
         self._seen.add(key)
-        if case == "outage" or (case == "gateway" and is_first):
+        if case == "outage" or (case in REFUSALS and is_first):
             environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"]))
-            start("503 Unavailable", [("Retry-After", "50")] if case == "outage" else [])
+            headers = [("Retry-After", "50")] if case == "outage" else []
+            start(f"{REFUSALS.get(case, 503)} Refused", headers)
             return []
         if case == "crash" and is_first:
             self._client.acquire(SCOPE, key, lease=31)
@@ -139,7 +142,7 @@ def test_a_caller_retries_with_its_key(
     expected = {
         "crash": "201 done 31",
         "cut": "201 done 5",
-        "gateway": "201 done 5",
+        **dict.fromkeys(REFUSALS, "201 done 5"),
         "conflict": "409 done 0",
         "accepted": "202 done 0",
         "outage": "outcome unknown 100",
@@ -148,4 +151,4 @@ def test_a_caller_retries_with_its_key(
     command += [f"{case}-{caller}" for case in expected]
     printed = subprocess.check_output(command, cwd=HERE / "callers", text=True, timeout=START_UP)
     assert dict(zip(expected, printed.splitlines())) == expected
-    assert api.runs == ["crash", "cut", "gateway", "conflict", "accepted"]
+    assert api.runs == ["crash", "cut", *REFUSALS, "conflict", "accepted"]

@@ -8,7 +8,8 @@ async function retry(send) {
     try {
       const response = await send(AbortSignal.timeout(30_000));
       after = response.headers.get("retry-after");
-      if (response.status < (after ? 400 : 500)) return response;
+      const asksForRetry = after || [408, 425, 429].includes(response.status);
+      if (response.status < (asksForRetry ? 400 : 500)) return response;
     } catch (error) {
       cause = error;
     }

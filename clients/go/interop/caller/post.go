@@ -35,7 +35,7 @@ func Post(ctx context.Context, url, key string, order []byte) (status int, body 
 			body, err = io.ReadAll(response.Body)
 			_ = response.Body.Close()
 		}
-		if err == nil && (response.StatusCode < 400 || response.StatusCode < 500 && after == "") {
+		if err == nil && isFinal(response.StatusCode, after) {
 			return response.StatusCode, body, nil
 		}
 
@@ -52,4 +52,12 @@ func Post(ctx context.Context, url, key string, order []byte) (status int, body 
 			return 0, nil, errors.Join(ErrUnknown, ctx.Err())
 		}
 	}
+}
+
+func isFinal(status int, retryAfter string) bool {
+	switch status {
+	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:
+		return false
+	}
+	return status < 400 || status < 500 && retryAfter == ""
 }
