@@ -255,6 +255,14 @@ func LeaseFrom(ctx context.Context) *tenure.Lease {
 // its deadline, except with [Options.IgnoreDeadline], and behind an [http.TimeoutHandler], which
 // answers the client by itself.
 //
+// A TimeoutHandler inside Wrap blocks retries after a timeout until the lease expires. If outer
+// middleware consumes the body, as ParseForm does, set [Options.Fingerprint], or the response is
+// 500.
+//
+// If a handler loses its lease and writes an error or nothing, the response is lease_lost. Any
+// other response of that handler is sent, and has Idempotency-Recorded: false if another request
+// has taken over. An interrupted response is not replaced with response_broken.
+//
 // As a middleware of echo or gin, Wrap could not see the errors that they render, so it responds to a
 // request with a key with 500. Use tenureecho or tenuregin. A plain handler behind echo.WrapHandler or
 // gin.WrapH may use Wrap.

@@ -54,8 +54,9 @@ func OnOutage(report func(key string, err error)) Option {
 // CompleteOnShutdown makes a [Locker] record a run as complete even if a shutdown cancelled its
 // context. Use it for jobs that ignore their context, and so always finish. By default such a run
 // counts as interrupted, because gocron does not tell a locker how a job ended. The locker can miss
-// the shutdown if the job uses [gocron.WithContext]. A job created with [Locker.Task] does not need
-// this option.
+// the shutdown if the job uses [gocron.WithContext], and then records an interrupted run as done,
+// so cancel that context before Shutdown. A job created with [Locker.Task] does not need this
+// option.
 func CompleteOnShutdown() Option {
 	return func(o *options) { o.alwaysFinishes = true }
 }

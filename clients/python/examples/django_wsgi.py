@@ -3,6 +3,11 @@
 It knows the users of sessions, and of Django REST Framework's authenticators. Those run twice, so a
 credential that is valid only once, or that signs the body, needs ``tenure.django.middleware``. So
 does a project with tenants, or with credentials in a header other than ``Authorization``.
+
+``ReportErrors``, last in MIDDLEWARE, lets the wrapper see an error that a handler turns into a 2xx.
+Under ASGI, keep it, and wrap with ``tenure.asgi``. Django has no lifespan, so also await
+``application.drain()`` at shutdown, or responses can go unrecorded. Do not mount a WSGI application
+inside an ASGI wrapper, or even a 403 from Django's CSRF check is stored.
 """
 
 from __future__ import annotations

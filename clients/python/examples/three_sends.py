@@ -2,7 +2,33 @@
 write, a task or a mail that escapes the request's transaction.
 
 In the test settings only, add ``store`` to the middleware's options. Then send each keyed write of
-a logged-in user through ``send_three_times``, one at a time.
+a logged-in user through ``send_three_times``, one at a time. The tests must really commit.
+
+In Django's test settings::
+
+    TENURE_IDEMPOTENCY["store"] = three_sends.store
+
+A test for Django::
+
+    class OrderTests(ClusterTestCase, TransactionTestCase):
+        def test_order(self):
+            self.client.force_login(User.objects.create(username="ada"))
+
+            def send(headers):  # opens the upload anew
+                return self.client.post("/orders", {"file": BytesIO(b"logo")}, headers=headers)
+
+            response = send_three_times(send, lambda: (Order.objects.count(), len(mail.outbox)))
+            self.assertEqual(response.status_code, 201)
+
+In FastAPI, add ``store=three_sends.store`` to the ``Options``. To use a test database, call
+``Sessions.configure(bind=test_engine)``, because a session from ``dependency_overrides`` is not
+part of the request's transaction::
+
+    def test_order():
+        with TestClient(app, headers={"Authorization": "Bearer ada"}) as http:
+            send = partial(http.post, "/orders")
+            response = send_three_times(send, lambda: (count_orders(), len(queued_tasks)))
+        assert response.status_code == 201
 """
 
 import threading

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
+import textwrap
 from pathlib import Path
 from types import ModuleType
 from typing import Any
 
 README = Path(__file__).parents[1] / "README.md"
-GUIDE = Path(__file__).parents[3] / "docs/use/request-receipts.md"
 
 
 def blocks(page: Path, heading: str) -> list[str]:
@@ -31,5 +31,7 @@ def run(code: str, **stand_ins: object) -> Any:
     return module
 
 
-DJANGO_SETTINGS, DJANGO_TEST, FASTAPI_TEST = blocks(GUIDE, "Test with three sends")
 three_sends = run(example("three_sends"))
+DJANGO_SETTINGS, DJANGO_TEST, FASTAPI_TEST = (
+    textwrap.dedent(code) for code in re.findall(r"::\n((?:\n|    .*\n)+)", three_sends.__doc__)
+)

@@ -21,7 +21,7 @@ BLOCKS = re.findall(r"```python\n(.*?)```", README.read_text(), re.DOTALL)
 
 def examples(folder: Path) -> list[str]:
     """Writes each example of the README into a file."""
-    assert len(BLOCKS) == 7
+    assert len(BLOCKS) == 6
     for number, block in enumerate(BLOCKS):
         (folder / f"example_{number}.py").write_text(block)
     return [str(folder / f"example_{number}.py") for number in range(len(BLOCKS))]

@@ -3,6 +3,9 @@
  *
  *     const db = prismaAdapter(prisma);
  *     await lease.transaction(db, (tx) => tx.order.create({ data }));
+ *
+ * An array that you pass to `tx.$transaction` runs in a savepoint, and rolls back with the receipt.
+ * Await it, and do not run it concurrently with the callback form.
  */
 
 import { guardPrisma } from "./adapters/prisma-guard.js";

@@ -53,6 +53,9 @@ def session_dependency(
     that asks for a retry, rolls them back. Write from ``def`` handlers, because a write in an
     ``async def`` handler can freeze the event loop. Avoid FastAPI 0.118 to 0.120, which end
     dependencies only after the response.
+
+    In a deduplicated request, ``session.get_bind()`` returns a ``Connection``, so use
+    ``session.get_bind().engine`` for the engine.
     """
 
     def opened(request: Request) -> Iterator[AnySession]:

@@ -218,7 +218,8 @@ export interface IdempotencyOptions<R = unknown> {
    * How long after a handler starts the middleware hides a client disconnect from it, so that the
    * handler finishes and its response is stored: 5 min by default. The hiding ends earlier once the
    * response is stored, or exceeds `responseLimit`. With Express and Fastify, it applies only to
-   * HTTP/1.
+   * HTTP/1. If the handler of a disconnected client never responds, its heartbeats stop 5 min after
+   * the hiding has ended.
    */
   readonly hideDisconnectMs?: number;
   /**

@@ -45,7 +45,8 @@ export interface ReceiptAdapter<Tx = unknown> {
    * transaction's callback has ended. The callback gets the wrapper. If this method is absent or
    * returns undefined, the callback gets a proxy of `tx`. Its direct methods throw once the callback
    * has ended, except those whose names show that they send no query, such as `isCompleted`, `off`
-   * and `escape`.
+   * and `escape`. Implement this if queries can bypass the methods of `tx`, or run concurrently on
+   * MySQL.
    */
   guardQueries?(tx: Tx, guard: QueryGuard): Tx | undefined;
   /**

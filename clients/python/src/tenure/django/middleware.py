@@ -51,6 +51,10 @@ class Idempotency:
     as 5xx, 429, 408 or 401, is not stored, so the retry runs the view again, as it does after a
     crash. Under the manual takeover policy, such a retry may need an operator first.
 
+    A success becomes a 500 if the view has called ``set_rollback(True)``, or if an exception
+    handler returns it after an ``atomic()`` block rolled back. A 4xx becomes a 500 if a caught
+    database error has broken the transaction after a write.
+
     Put the class last in MIDDLEWARE, and configure it with the dict TENURE_IDEMPOTENCY:
 
     - ``service`` (required): a name that separates this application's keys from those of others.

@@ -28,7 +28,14 @@ def is_last_word(status: int) -> bool:
 class Fallback:
     """Settings for the middleware's ``fallback`` option. While the cluster is unavailable, that
     option runs requests without a lease, and deduplicates them only by their receipts in your SQL
-    database. Durations are seconds or timedeltas."""
+    database. Durations are seconds or timedeltas.
+
+    In a fallback, a concurrent duplicate in the same process gets 503 instead of 409, unless you
+    set ``wait``. Once an outage has outlasted the client's ``timeout``, a ``once`` or an acquire
+    inside a fallback fails at once as unavailable, unless it has its own ``timeout`` or ``wait``.
+    The cluster's first response ends the outage. Heartbeats, completes, locks and calls outside a
+    request are never cut short.
+    """
 
     timeout: Duration = 1.0
     """How many seconds a request waits for the cluster to respond before it runs without a lease.

@@ -68,6 +68,13 @@ def transaction(
     the call joins a transaction that you have begun on a Django connection or a Session, and you
     must then commit it. :meth:`tenure.Held.transaction` shares these receipts, and describes the
     other options.
+
+    A Session needs a default ``bind``: its ``get_bind()`` must return the primary database when
+    called without a mapper. A bare connection in a transaction is refused, because nothing would
+    report its commit.
+
+    Under a lease, ``complete()`` raises :class:`ReceiptError` until a joined transaction has
+    committed.
     """
     name = protocol.Name(scope, action_key(key), step)
     protocol.check_name(name, fingerprint)

@@ -8,6 +8,8 @@ import java.time.Duration;
  * may be waiting for those, and the database cannot see that deadlock. Roll the transaction back,
  * and retry it. It is also thrown if a transaction on another thread of this process has held the
  * lock for a whole lease, and that thread is waiting, perhaps for this call. The block has not run.
+ *
+ * <p>MySQL only counts a session's statements, so there any earlier read counts as a row lock.
  */
 public final class LockWaitExceededException extends TenureException {
   private static final long serialVersionUID = 1;

@@ -5,6 +5,10 @@ package tenure;
  * cannot commit. Either a JPA entity was loaded before the lock and its row has changed since; or,
  * on MySQL and MariaDB, the block reads and writes in a repeatable-read transaction whose snapshot
  * is older than the lock.
+ *
+ * <p>At a commit, this exception is the root cause of Spring's {@code TransactionSystemException}.
+ * MySQL only counts a session's statements, so a {@code SELECT ... FOR UPDATE} in the block counts
+ * as a plain read. Outside a receipt's transaction, an earlier write also counts as a read.
  */
 public final class StaleSnapshotException extends TenureException {
   private static final long serialVersionUID = 1;

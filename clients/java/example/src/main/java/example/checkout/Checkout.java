@@ -10,7 +10,15 @@ import org.springframework.web.bind.annotation.RestController;
 import tenure.spring.web.IdempotencyFilterCustomizer;
 import tenure.spring.web.IdempotentEndpoint;
 
-/** A retried request gets its first response, and an order is charged once under any key. */
+/**
+ * A retried request gets its first response, and an order is charged once under any key. Start this
+ * application, and send the request twice:
+ *
+ * <pre>{@code
+ * mvn -f clients/java/example spring-boot:run
+ * curl -i -X POST -H 'Idempotency-Key: a' localhost:8080/orders/7/pay
+ * }</pre>
+ */
 @SpringBootApplication(proxyBeanMethods = false)
 @RestController
 public class Checkout {

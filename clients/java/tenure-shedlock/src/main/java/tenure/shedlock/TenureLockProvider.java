@@ -23,6 +23,30 @@ import tenure.TenureException;
  *
  * <p>A lease lasts at most a day. A longer lock is renewed while its process lives, until {@code
  * lockAtMostFor} is over. If the process dies, such a lock expires within a day.
+ *
+ * <p>ShedLock's {@code KeepAliveLockProvider} renews a lock while its job runs, so that {@code
+ * lockAtMostFor} can be a minute. Your own {@code LockProvider} bean replaces the starter's, so
+ * declare both providers as beans, and mark the second as primary:
+ *
+ * <pre>{@code
+ * TenureLockProvider locks(Tenure client, TenureProperties properties) {
+ *   return new TenureLockProvider(client, properties.shedlock().scope());
+ * }
+ *
+ * LockProvider keepAlive(TenureLockProvider locks) {
+ *   var threads = new CustomizableThreadFactory("keep-alive-");
+ *   threads.setDaemon(true);
+ *   return new KeepAliveLockProvider(locks, Executors.newScheduledThreadPool(4, threads));
+ * }
+ * }</pre>
+ *
+ * <p>{@code current} still works, and renewals keep the token. {@code lockAtMostFor} must then be
+ * at least 30 seconds, and at least {@code lockAtLeastFor}. You cannot use {@code LockExtender}. A
+ * job that hangs keeps its lock until its process ends.
+ *
+ * <p>If a renewal meets an outage, the provider logs a warning, and retries until the job ends. The
+ * lock can still expire meanwhile, so fence the job's writes with the token. If a renewal finds
+ * that the lock has expired, ShedLock throws {@code IllegalStateException} when the job ends.
  */
 public final class TenureLockProvider implements ExtensibleLockProvider {
   private final Tenure client;

@@ -14,6 +14,22 @@ import tenure.Event;
 import tenure.ResultWarning;
 import tenure.spring.web.IdempotencyFilterCustomizer;
 
+/**
+ * Reports the standard client metrics to Micrometer. An idempotent method counts as the operation
+ * {@code once}, with the outcome {@code not_recorded} if its transaction rolls back after it
+ * returns. The filter's scope is its service. The starter adds these meters:
+ *
+ * <ul>
+ *   <li>{@code tenure.actions}, by scope and outcome: the events {@code ran}, {@code replayed},
+ *       {@code took_over} and {@code lost}, also of batches and leases.
+ *   <li>{@code tenure.requests}, by route and outcome: the filter's {@code ran}, {@code replayed}
+ *       and error codes. The route is the template of Spring MVC's mapping, or empty.
+ *   <li>{@code tenure.waits}, by scope: the duration of calls that were allowed to wait.
+ *   <li>{@code tenure.fallbacks}, by scope: calls that were admitted without the cluster.
+ *   <li>{@code tenure.result.warnings}, by scope and reason: results that did not read back, or
+ *       were not recorded after an early return.
+ * </ul>
+ */
 @Configuration(proxyBeanMethods = false)
 @ConditionalOnClass(MeterRegistry.class)
 final class MetricsConfiguration {

@@ -41,6 +41,8 @@ import tenure.InvalidArgumentException;
  *
  * <p>A listener that sends replies sends none for a duplicate whose stored result is unreadable.
  *
+ * <p>A {@link tenure.RetryLaterException} from {@code consume} also causes a redelivery.
+ *
  * <p>If a batch listener throws a permanent error of the client, such as a fingerprint mismatch,
  * and names no record, the batch is delivered again one record at a time, so that only that record
  * fails. With container transactions, this needs {@code interceptBeforeTx}, which is on by default.

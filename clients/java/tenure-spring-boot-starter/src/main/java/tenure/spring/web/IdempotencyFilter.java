@@ -52,6 +52,9 @@ import tenure.spring.Durations;
  * <p>The property {@code tenure.idempotency.service} installs the filter. To install it yourself,
  * register it with async support for the dispatcher types REQUEST, FORWARD, ASYNC and ERROR, and
  * also as a request listener.
+ *
+ * <p>An outer filter must not consume the body. It may parse a form, for example for a CSRF token,
+ * but an instance in another language may then reject the retry with 422.
  */
 public final class IdempotencyFilter implements Filter, ServletRequestListener, SmartLifecycle {
   /**
@@ -435,7 +438,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * response with a {@link #receipt} is never sent early.
      *
      * <p>The timeout also limits how long the filter waits for an asynchronous handler after a
-     * disconnect.
+     * disconnect. After an HTTP/2 client disconnects, its handler occupies a container thread for
+     * up to that time. Without the setting, the limit is the request's timeout, or 5 minutes if it
+     * has none. A handler that times out may still be running, so its lease is left to expire.
      */
     public Builder disconnectTimeout(Duration timeout) {
       if (timeout.toMillis() < 1 || timeout.compareTo(Duration.ofDays(1)) > 0) {
@@ -613,6 +618,27 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      * and with 401, and roll back with any other response that is not stored. This needs a {@link
      * #transactionManager} and the table {@code tenure_receipts}. The handler must not be
      * asynchronous or forward the request. The default is false.
+     *
+     * <p>Writes also commit if the handler throws Spring Security's {@code AuthenticationException}
+     * or {@code AccessDeniedException}. If a signed-in user is denied after a write, the filter
+     * itself responds with 403, and stores that response. Otherwise Spring Security responds, and a
+     * retry runs the handler again.
+     *
+     * <p>A request fails with 500 if its handler catches a persistence error of JPA and then begins
+     * another writing transaction, or commits an entity that Hibernate audits or caches before a
+     * later transaction rolls back. Avoid the error, as with {@code ON CONFLICT}, or turn the
+     * receipt off. A request also fails if its handler calls {@code persist}, {@code merge} or
+     * {@code remove} outside a transaction, as it does without a key, or rolls back a transaction
+     * whose manager is your own subclass or not a bean.
+     *
+     * <p>Saving an invalid entity throws {@code ConstraintViolationException} instead of {@code
+     * TransactionSystemException}, so handle both. On an unsupported database, such as H2, a
+     * request gets 503.
+     *
+     * <p>On PostgreSQL, each writing statement outside your transactions has a savepoint, so
+     * thousands of them can exhaust the database's locks: run them in one transactional method.
+     * With {@code sendError} and a 4xx, the writes commit with the status, and the error page is
+     * stored afterwards. After a crash in between, a retry gets an empty body.
      */
     public Builder receipt(boolean hasReceipt) {
       receipt = hasReceipt;
@@ -659,6 +685,17 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
      *
      * <p>Discarding needs a bean of Spring's own class {@code JpaTransactionManager}, which the
      * starter instruments at startup.
+     *
+     * <p>By default, entities are flushed when your outermost transaction ends, and the changes of
+     * a read-only service are discarded. Even without open-in-view, two queries for one row outside
+     * your transactions return the same object, and unchanged entities stay managed while a
+     * transactional event listener waits for the commit.
+     *
+     * <p>With false, entities are flushed when the outermost transactional method returns, and when
+     * the request ends. The changes of a read-only service are then saved, with a warning, if the
+     * handler or a {@code TransactionTemplate} also has unflushed changes, or if an attribute's
+     * type lacks {@code equals}. With either value, a read-only service can write with SQL or an
+     * explicit flush.
      */
     public Builder discardUnsavedChanges(boolean discards) {
       discardUnsavedChanges = discards;
