@@ -1,4 +1,38 @@
 //! The claim of a receipt's row, and the store of its result, in each dialect.
+//!
+//! All clients treat a failed claim alike:
+//!
+//! | cause | PostgreSQL | MySQL | the client |
+//! |---|---|---|---|
+//! | the receipt was swept before the read | no row | no row | restarts the transaction, and reports *in progress* after three tries |
+//! | a serialization failure or a deadlock | 40001, 40P01 | 1020, 1213 | does the same |
+//! | another transaction stays open | 55P03 | 1205 | reports *in progress* |
+//! | the table is missing | 42P01 | 1146 | reports a *receipt error* that includes the schema |
+//!
+//! A client that joins its caller's transaction does not restart it. On MySQL, 1020 or 1213 is then a
+//! receipt error, and so is *in progress* or *mismatch* if the rollback to the savepoint fails with
+//! 1305.
+//!
+//! What happens in a call decides the state of its step:
+//!
+//! | event | the call returns | the step becomes |
+//! |---|---|---|
+//! | a bad argument, a repeated step, or a bare connection that is already in a transaction | *invalid argument* | unchanged |
+//! | the body fails, the database is unavailable, or it refuses the commit (40001, 40P01, class 23) | that error | unchanged |
+//! | the result cannot be encoded or read back, or exceeds 1 MiB | a receipt error, after a rollback | unchanged |
+//! | the commit succeeds, or a receipt exists | the result | committed |
+//! | the receipt cannot be decoded | *unreadable* | committed |
+//! | the fingerprints differ, or the wait times out | *mismatch* or *in progress* | blocked |
+//! | the receipt is unfinished, or the store fails | a receipt error, after a rollback | blocked |
+//! | the commit has an unknown outcome | the driver's error | blocked |
+//!
+//! Any other failure of the receipt itself, such as a missing table or a result that cannot be
+//! encoded, also prevents the complete if the action catches it.
+//!
+//! If an adapter calls the body, the client tracks the body's outcome itself, in case the adapter
+//! swallows an error or returns early. On a connection that the client checked out, the body's handle
+//! refuses queries before the store or the rollback is sent. The client waits for queries in flight,
+//! and rolls back if one fails.
 
 use std::time::Duration;
 
