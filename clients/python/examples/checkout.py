@@ -3,7 +3,7 @@
     export TENURE_ENDPOINTS=localhost:7601 PROVIDER_URL=http://localhost:12111
     DATABASE_URL=postgresql+psycopg://localhost/shop flask --app checkout run
 
-docs/use/payments.md explains the design, and links the tables.
+docs/use/existing-application.md explains the design, and links the tables.
 """
 
 from typing import Any

@@ -1,8 +1,8 @@
 /**
  * An Express checkout that charges once and stores one order, wherever it crashes.
  *
- * It reads TENURE_ENDPOINTS, DATABASE_URL, PROVIDER_URL and PORT. docs/use/payments.md explains the
- * design, and links the tables.
+ * It reads TENURE_ENDPOINTS, DATABASE_URL, PROVIDER_URL and PORT. docs/use/existing-application.md
+ * explains the design, and links the tables.
  */
 
 import { once } from "node:events";

@@ -1,7 +1,7 @@
 //! An axum checkout that charges once and stores one order, even if it crashes between the two.
 //!
-//! It reads `TENURE_ENDPOINTS`, `DATABASE_URL`, `PROVIDER_URL` and `PORT`. docs/use/payments.md
-//! explains the design, and links the tables.
+//! It reads `TENURE_ENDPOINTS`, `DATABASE_URL`, `PROVIDER_URL` and `PORT`.
+//! docs/use/existing-application.md explains the design, and links the tables.
 #![expect(clippy::print_stderr, reason = "it has no logger")]
 
 use std::env::var;

@@ -1,7 +1,7 @@
 // Command checkout charges once and stores one order, even if it crashes between the two.
 //
-// It reads TENURE_ENDPOINTS, DATABASE_URL, PROVIDER_URL and PORT. docs/use/payments.md explains the
-// design, and links the tables. ../shop shows how to shut down.
+// It reads TENURE_ENDPOINTS, DATABASE_URL, PROVIDER_URL and PORT. docs/use/existing-application.md
+// explains the design, and links the tables. ../shop shows how to shut down.
 package main
 
 import (

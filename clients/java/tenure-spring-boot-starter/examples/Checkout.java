@@ -34,8 +34,8 @@ import tenure.spring.web.IdempotentEndpoint;
  * A checkout that charges once and stores one order, even if it crashes between the two.
  *
  * <p>It needs Spring MVC, Spring JDBC, and the properties {@code tenure.idempotency.service},
- * {@code spring.datasource.url} and {@code provider.url}. docs/use/payments.md explains the design,
- * and links the tables.
+ * {@code spring.datasource.url} and {@code provider.url}. docs/use/existing-application.md explains
+ * the design, and links the tables.
  */
 @SpringBootApplication(proxyBeanMethods = false)
 @RestController

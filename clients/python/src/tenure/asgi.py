@@ -76,12 +76,10 @@ class Idempotency:
     session dependency. Await a nested receipt before you start other writes: if it fails, it also
     rolls back concurrent writes, so the request gets 500.
 
-    The handler runs in the task of its request, as it does without a key. It does not see its
-    client's disconnect until its response is stored.
-
-    The principal function runs in that task too, so both share an outer middleware's task-scoped
-    session. Cancelling the task cancels the handler. A shutdown waits for the handlers, runs your
-    shutdown code, and then closes the client.
+    The handler and the principal function run in the task of their request, so they share an outer
+    middleware's task-scoped session. Cancelling the task cancels the handler, but the handler does
+    not see its client's disconnect until its response is stored. A shutdown waits for the handlers,
+    runs your shutdown code, and then closes the client.
 
     If a FastAPI dependency commits a SQLAlchemy session after the response, that response has
     ``Idempotency-Recorded: false``, and is stored after the commit. If the commit fails, the retry

@@ -1,8 +1,7 @@
 //! Connects the replacement of a lost leader with the requests that this node forwards.
 //!
-//! A follower dials a candidate that got its pre-vote or asks for its vote. When a suspected leader is
-//! replaced, the follower closes its connections to that leader. Otherwise forwarded requests would
-//! wait for a new connection, or for their timeout.
+//! A follower dials each candidate, and closes its connections to a suspected leader once that is
+//! replaced. Otherwise forwarded requests would wait for a new connection, or for their timeout.
 
 use std::sync::Arc;
 

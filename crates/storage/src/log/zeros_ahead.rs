@@ -1,8 +1,8 @@
 //! Decides when to write zeros ahead of the end of the log.
 //!
 //! If a write has extended a file, its sync must also commit the file system's journal. If it has only
-//! overwritten zeros, one flush is enough. So from cluster version 10, a node on ext4 or XFS appends
-//! zeros, which small records later overwrite.
+//! overwritten zeros, one flush is enough. So a node appends zeros, which small records later
+//! overwrite.
 
 use std::sync::atomic::Ordering;
 

@@ -6,9 +6,7 @@
 //! the log id of the last entry in it. After the flush its changes stay in memory for a while,
 //! because the records that changed last are read most. A crash loses the memtables but no data:
 //! the state has no write-ahead log, and the node applies the lost entries again from the Raft log.
-//!
-//! Changes collect for up to 2 MiB, and on the leader for up to a second. A record that completes
-//! within that time is written only once.
+//! The leader also flushes before each purge, by default every second.
 
 use std::collections::hash_map::Entry;
 use std::io;

@@ -1,4 +1,5 @@
-//! Reads of single records. Memory answers in place, and the disk in a bounded pool of threads.
+//! Reads of single records. Memory answers in place, and the disk in a bounded pool of threads, so
+//! a slow disk does not block the threads that serve requests.
 //!
 //! - No disk is read under the state's lock.
 //! - What a disk read returns counts only if memory has no change of the record, and no change

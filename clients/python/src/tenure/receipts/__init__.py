@@ -72,9 +72,6 @@ def transaction(
     A Session needs a default ``bind``: its ``get_bind()`` must return the primary database when
     called without a mapper. A bare connection in a transaction is refused, because nothing would
     report its commit.
-
-    Under a lease, ``complete()`` raises :class:`ReceiptError` until a joined transaction has
-    committed.
     """
     name = protocol.Name(scope, action_key(key), step)
     protocol.check_name(name, fingerprint)

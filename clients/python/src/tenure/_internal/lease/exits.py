@@ -1,9 +1,4 @@
-"""Knows the kinds of processes that end without running Python's exit hooks.
-
-They ignore ``return_early``: a fork, a Celery or ``multiprocessing.Pool`` worker, and one of
-several Hypercorn workers. The option does work in Gunicorn workers, in uWSGI workers with
-``master`` and threads, and in a non-daemon ``multiprocessing.Process``.
-"""
+"""Knows the kinds of processes that end without running Python's exit hooks."""
 
 from __future__ import annotations
 

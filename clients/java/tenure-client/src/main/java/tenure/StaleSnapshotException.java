@@ -7,8 +7,11 @@ package tenure;
  * is older than the lock.
  *
  * <p>At a commit, this exception is the root cause of Spring's {@code TransactionSystemException}.
- * MySQL only counts a session's statements, so a {@code SELECT ... FOR UPDATE} in the block counts
- * as a plain read. Outside a receipt's transaction, an earlier write also counts as a read.
+ * With {@code @DynamicUpdate}, an update compares only the attributes that you have changed.
+ *
+ * <p>MySQL only counts a session's statements. So a {@code SELECT ... FOR UPDATE} in the block
+ * counts as a plain read, and so does the starter's check of an entity's row. Outside a receipt's
+ * transaction, an earlier write also counts as a read.
  */
 public final class StaleSnapshotException extends TenureException {
   private static final long serialVersionUID = 1;

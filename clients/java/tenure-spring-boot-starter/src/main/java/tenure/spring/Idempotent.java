@@ -17,33 +17,30 @@ import org.springframework.transaction.annotation.Isolation;
  * rolled back, the next run sees {@code mayHaveRun()} as true. {@link CurrentLease} gives the
  * method its lease. As with {@code @Transactional}, only calls from other beans are intercepted.
  *
- * <p>If the method throws and the transaction rolls back, the lease ends by {@link #onError}. If
- * the commit fails or its outcome is unknown, the lease is left to expire. After a silent rollback
- * by PostgreSQL, the lease is abandoned with a warning. The result, including JPA entities, is
- * serialized after the commit, and during an outage it is stored in the background.
+ * <p>If the method throws, the lease ends by {@link #onError}. If the commit fails or its outcome
+ * is unknown, the lease is left to expire. After a silent rollback by PostgreSQL, the lease is
+ * abandoned with a warning.
+ *
+ * <p>The method can return nothing, a value or a {@code CompletableFuture}. The result, including
+ * JPA entities, is serialized after the commit, and during an outage it is stored in the
+ * background. If it cannot be serialized, the caller still gets its value, but duplicates get
+ * {@link tenure.NoResultException}. With {@code tenure.strict-results=true}, the caller gets an
+ * exception too, although its writes have committed.
  *
  * <p>A second call with the same key in one transaction gets the first result, or runs again if the
- * first call threw. After a timeout or an {@link tenure.UnsureException}, the second call throws
- * that exception instead.
+ * first call threw. If that was a timeout or an {@link tenure.UnsureException}, the second call
+ * throws {@code UnsureException} instead.
  *
  * <p>A {@link #receipt} that has joined your transaction is pending until you commit. Until then,
  * completing its lease throws {@link tenure.NotRecordedException}, and {@code onceMany} reports
  * {@code NOT_RECORDED}. If the commit loses the receipt, as PostgreSQL does after a caught SQL
  * error, you get {@code UnexpectedRollbackException}. If an inner transaction on another database
- * is open, the lease is abandoned, and duplicates get the result from the receipt.
+ * is open, the lease is abandoned, and duplicates get the result from the receipt. If the receipt's
+ * body throws, a JPA transaction becomes rollback-only, because a savepoint does not restore
+ * entities.
  *
- * <p>If the body of a joined receipt throws, a JPA transaction becomes rollback-only, because a
- * savepoint does not restore entities.
- *
- * <p>If the result cannot be serialized, the caller still gets its value, but duplicates get {@link
- * tenure.NoResultException}. With {@code tenure.strict-results=true}, the caller gets an exception
- * too, although its writes have committed.
- *
- * <p>A method with parameters and a constant key needs a {@link #fingerprint}.
- *
- * <p>The method can return nothing, a value or a {@code CompletableFuture}. Spring's security and
- * transaction advice runs first, so a duplicate of a transactional method holds a database
- * connection while it waits.
+ * <p>Spring's security and transaction advice runs first, so a duplicate of a transactional method
+ * holds a database connection while it waits.
  *
  * <p>The scope, the durations and {@link #onError} may contain property placeholders, such as
  * <code>${mail.ttl}</code>.
@@ -63,7 +60,8 @@ public @interface Idempotent {
 
   /**
    * A SpEL expression over the method's arguments that gives the idempotency key, such as {@code
-   * #order.id}. Its value must be a string, an integer or a UUID.
+   * #order.id}. Its value must be a string, an integer or a UUID. A method with parameters and a
+   * constant key needs a {@link #fingerprint}.
    *
    * <p>Concatenating a null into the key is an error. For an optional part, write {@code (#id ==
    * null ? 'null' : #id)}.

@@ -26,9 +26,6 @@ import tenure.StaleSnapshotException;
  * While a Hibernate session's thread holds a lock, refuses to overwrite a row that has changed
  * since the session loaded it. The row is read just before the write, so that a lock's cost does
  * not depend on the number of loaded entities.
- *
- * <p>With {@code @DynamicUpdate}, an update compares only the attributes that have changed. On
- * MySQL at repeatable read, this read counts as a read of the lock's block.
  */
 final class StaleEntities {
   private static final Set<Object> FACTORIES = Collections.newSetFromMap(new WeakHashMap<>());

@@ -15,7 +15,7 @@ import tenure.internal.sql.TableCreation;
  * Applies {@code tenure.initialize-schema}. It runs after all singletons, and so after Flyway,
  * which refuses a schema that has tables but no history. The web server and listeners start later.
  *
- * <p>Several instances can start at once. Without a supported database, it only logs a warning.
+ * <p>Without a supported database, it only logs a warning.
  */
 final class ReceiptTableInitializer implements SmartInitializingSingleton {
   private static final Log LOG = LogFactory.getLog(TenureProperties.class);
