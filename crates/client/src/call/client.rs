@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::call::cluster_time::ClusterTime;
 use crate::call::config::{Config, Retry};
-use crate::call::connections::Connections;
+use crate::call::connections::{Connections, disconnect};
 use crate::call::error::{CallError, Obstacle};
 use crate::call::home::{Home, Visit};
 use crate::call::outage::Outage;
@@ -302,8 +302,7 @@ impl Client {
     /// After a dormant client's call: closes what that has opened, unless a living client can use it.
     pub(crate) fn disconnect_if_dropped(&self) {
         if self.shared.connections.strong_count() == 0 {
-            self.route.disconnect();
-            self.home.iter().for_each(|home| home.disconnect());
+            disconnect(&self.route, self.home.as_deref());
         }
     }
 

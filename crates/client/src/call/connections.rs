@@ -13,8 +13,13 @@ pub(super) struct Connections(pub(super) [(Arc<Route>, Option<Arc<Home>>); 3]);
 impl Drop for Connections {
     fn drop(&mut self) {
         for (route, home) in &self.0 {
-            route.disconnect();
-            home.iter().for_each(|home| home.disconnect());
+            disconnect(route, home.as_deref());
         }
     }
+}
+
+/// Closes the connections once their calls have ended. The next call dials again.
+pub(super) fn disconnect(route: &Route, home: Option<&Home>) {
+    route.disconnect();
+    home.inspect(|home| home.disconnect());
 }

@@ -13,11 +13,11 @@ use tenure_state_machine::{Acquire, Replay};
 use tenure_transport::Connection;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
 use crate::call::error::Obstacle;
-use crate::call::overdue::Named;
+use crate::call::overdue::{MIN_GAP, Named};
 use crate::call::route::Route;
 use crate::call::send::Failure;
 
@@ -195,10 +195,15 @@ impl Home {
             && std::mem::take(&mut visit.may_retry)
     }
 
-    /// Asks the node whether it follows a new leader. Then the old one has caused its failure.
-    pub(crate) async fn has_recovered(&self, visit: &Visit, limit: Duration) -> bool {
-        let probe = self.route.connector.monitor.probe(&visit.connection);
-        timeout_at(Instant::now() + limit, probe).await.is_ok() && self.has_new_leader(visit)
+    /// Probes the node until it follows a new leader. Then the old one has caused its failure.
+    pub(crate) async fn until_new_leader(&self, visit: &Visit) {
+        loop {
+            sleep(MIN_GAP).await;
+            self.route.connector.monitor.probe(&visit.connection).await;
+            if self.has_new_leader(visit) {
+                return;
+            }
+        }
     }
 
     /// A new client cannot tell, because the node had named no leader yet.

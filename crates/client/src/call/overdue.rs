@@ -13,7 +13,7 @@ use tokio::time::Instant;
 const MIN_DELAY: Duration = Duration::from_millis(250);
 const MAX_DELAY: Duration = Duration::from_secs(1);
 /// The time between two rounds of probes. It grows with a request's age.
-const MIN_GAP: Duration = Duration::from_millis(50);
+pub(super) const MIN_GAP: Duration = Duration::from_millis(50);
 const MAX_GAP: Duration = Duration::from_secs(1);
 /// The minimum time that a node gets to respond to a probe.
 const SILENCE: Duration = Duration::from_millis(400);

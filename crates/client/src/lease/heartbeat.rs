@@ -7,6 +7,7 @@
 //! ([`Beat::settle`]). Without an answer, the lease stays held until its deadline.
 
 use std::collections::{BTreeSet, HashMap};
+use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -228,13 +229,17 @@ impl LeaseManager {
             // Home's search and retry count, so that the leader has the rest of the lease.
             let limit =
                 first.as_ref().map_or(timeout, |_| until.saturating_duration_since(sent_at));
-            let reply = send_late(&self.route, first, places, || beat.make(), connect, limit).await;
+            let reply = tokio::select! {
+                biased;
+                reply = send_late(&self.route, first, places, || beat.make(), connect, limit) => reply,
+                () = self.home_recovers(), if home.is_none() => Ok(None),
+            };
             if let (Some(region), Some(visit), Err(failure)) = (&self.home, &mut home, &reply)
                 && region.takes_retry(visit, failure)
             {
                 continue;
             }
-            self.judge_home(home, sent_at, &reply, timeout).await;
+            self.judge_home(home, sent_at, &reply);
             return beat.settle(reply);
         }
     }
@@ -245,15 +250,21 @@ impl LeaseManager {
         home.visit(deadline).await
     }
 
+    /// Ends a heartbeat abroad, where it may be waiting for the leader that has made home fail.
+    async fn home_recovers(&self) {
+        let failed = self.lock().failed_home.clone();
+        let Some((home, failed)) = self.home.as_ref().zip(failed) else { return pending().await };
+        home.until_new_leader(&failed).await;
+        self.lock().failed_home = None;
+    }
+
     /// After a failure of the region's node, heartbeats go to the leader. Calls follow once it has
     /// answered: until then the whole region may be cut off, whose node still answers duplicates.
-    /// If the leader fails too, heartbeats return once the node follows another one.
-    async fn judge_home(
+    fn judge_home(
         &self,
         used: Option<Visit>,
         sent_at: Instant,
         reply: &Result<Option<Reply>, Failure>,
-        timeout: Duration,
     ) {
         let Some(home) = &self.home else { return };
         let is_answered = match reply {
@@ -271,13 +282,7 @@ impl LeaseManager {
                 let failed = self.lock().failed_home.take();
                 failed.iter().for_each(|failed| home.leave(failed));
             }
-            None => {
-                let Some(failed) = self.lock().failed_home.clone() else { return };
-                if home.has_recovered(&failed, timeout / 10).await {
-                    self.lock().failed_home = None;
-                }
-            }
-            Some(_) => {}
+            None | Some(_) => {}
         }
     }
 

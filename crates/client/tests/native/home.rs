@@ -253,11 +253,13 @@ async fn a_request_that_hangs_after_a_leader_change_is_resent_but_home_stays_hom
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_heartbeat_that_also_fails_abroad_returns_once_home_has_a_new_leader() {
-    let world = World::at_home().await;
+async fn a_heartbeat_that_hangs_abroad_returns_as_soon_as_home_has_a_new_leader() {
+    let (world, began) = (World::at_home().await, Instant::now());
     world.state.lock().is_abroad_lost = true;
     let hangs = Failure { leader: OLD, ..Failure::default() };
     assert_eq!(world.heartbeat([hangs].into()).await, [HOME, ABROAD, HOME]);
+    // Home alone has used up a send timeout of 4 seconds.
+    assert!(began.elapsed() < SECOND * 5, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
