@@ -326,7 +326,9 @@ fn dev_starts_a_secured_cluster_and_says_what_clients_need() {
 fn a_node_joins_a_secured_cluster_with_its_certificate() {
     let machines = Machines::new();
     machines.start();
-    machines.run(&blocks(&document("members.md"), "## Add a node")[0]);
+    // An operator's shell may name a credential by a path that is relative to another directory.
+    let steps = &blocks(&document("members.md"), "## Add a node")[0];
+    machines.run(&steps.replace("systemctl", "TENURE_CREDENTIAL_FILE=missing systemctl"));
     eventually("the node is a learner", SOON, || {
         let (_, status) = machines.curl(1, "/v1/cluster", ADMIN)?;
         let mut members = status["members"].as_array()?.iter();

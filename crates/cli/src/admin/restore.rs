@@ -333,11 +333,17 @@ fn report_holds(begun: &Begun) {
 /// The commands that start this node, and bring the `old` members back as new ones.
 fn next_steps(dir: &Path, begin: &Begin, old: &[MemberSaved], is_secured: bool) -> String {
     let (id, Member { http, rpc }) = (begin.node_id, &begin.member);
+    // `tenure init` puts the nodes' directories side by side, as for a drill.
+    let nodes = dir.parent().filter(|it| it.ends_with(format!("node-{id}"))).and_then(Path::parent);
     let dir = dir.components().as_path().display().to_string();
     let server = |id: u64, http: &str, rpc: &str| {
         if is_secured {
             // Without a certificate, the node would ask no client for a credential.
-            return format!("tenure server --config node-{id}/tenure.toml --id {id}");
+            let config = nodes.unwrap_or(Path::new("")).join(format!("node-{id}/tenure.toml"));
+            return format!(
+                "tenure server --config {} --id {id}",
+                quoted(&config.to_string_lossy())
+            );
         }
         let is_local = |address: &str| match address.parse::<SocketAddr>() {
             Ok(address) => address.ip().is_loopback(),
@@ -417,5 +423,8 @@ mod tests {
             assert!(steps([1, 2, 4]).contains(said), "{said}");
         }
         assert!(!steps([1, 2, 3]).contains("A replacement node"));
+
+        let drill = next_steps(Path::new("drill/node-1/data"), &begin, &[saved(1)], true);
+        assert!(drill.contains("--config drill/node-1/tenure.toml"), "{drill}");
     }
 }

@@ -189,7 +189,8 @@ fn read_credential(file: &Path) -> Result<Sourced, Invalid> {
 }
 
 /// TLS that trusts the CAs of this file, or those of the machine.
-fn tls(ca: Option<&Path>) -> Result<ClientTls, Invalid> {
+/// Trusts the CA in this file, or else the system's CAs.
+pub(crate) fn tls(ca: Option<&Path>) -> Result<ClientTls, Invalid> {
     let from = ca.map_or("the system's CAs".to_owned(), |file| file.display().to_string());
     ca.map_or_else(|| ClientTls::new(None), ClientTls::from_file).map_err(|error| match error {
         TlsError::Unreadable(why) => Invalid::argument("ca", format!("cannot read {from}: {why}")),

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use hyper::Method;
 use tenure_api::ClusterStatus;
 use tenure_api::handshake::{Hello, Role};
@@ -11,7 +11,7 @@ use tenure_transport::wire::Broken;
 use tenure_transport::{Connection, DialError, DialTimeouts};
 use tokio::time::sleep;
 
-use crate::common::access::Access;
+use crate::common::access::{self, Access};
 use crate::common::http::{self, HttpError};
 use crate::server::notify::{READY, notify};
 
@@ -61,24 +61,23 @@ pub(crate) async fn secured_members(
     ca: &Path,
     is_only: bool,
 ) -> anyhow::Result<Vec<String>> {
-    let keys = Access::with_ca(ca).keys(&[])?;
-    let tls = keys.tls.clone().context("cannot set up TLS with the CA")?;
-    let hello = Hello::new(None, Role::Client);
-    match Connection::dial(&tls, address, hello, DialTimeouts::default()).await {
-        Err(DialError::Hello { source: Broken::Http, .. }) if keys.credential.is_some() => {
-            let client = http::Client::new(keys);
-            // A list may name other nodes that are still joining, and wait for this one.
-            let status = match is_only {
-                true => settled_status(&client, address).await?,
-                false => status(&client, address).await?,
-            };
-            Ok(status.members.into_iter().map(|member| member.rpc).collect())
-        }
-        Err(DialError::Hello { source: Broken::Http, .. }) => bail!(
-            "--join {address} is not the RPC port of a node: use the RPC port, or set \
-             TENURE_CREDENTIAL_FILE, because the HTTP port requires a credential"
-        ),
+    let (tls, hello) = (access::tls(Some(ca))?, Hello::new(None, Role::Client));
+    let dialled = Connection::dial(&tls, address, hello, DialTimeouts::default()).await;
+    if !matches!(dialled, Err(DialError::Hello { source: Broken::Http, .. })) {
         // A member that does not answer yet is asked again later.
-        Ok(_) | Err(_) => Ok(vec![address.to_owned()]),
+        return Ok(vec![address.to_owned()]);
     }
+    let keys = Access::with_ca(ca).keys(&[])?;
+    ensure!(
+        keys.credential.is_some(),
+        "--join {address} is not the RPC port of a node: use the RPC port, or set \
+         TENURE_CREDENTIAL_FILE, because the HTTP port requires a credential"
+    );
+    let client = http::Client::new(keys);
+    // A list may name other nodes that are still joining, and wait for this one.
+    let status = match is_only {
+        true => settled_status(&client, address).await?,
+        false => status(&client, address).await?,
+    };
+    Ok(status.members.into_iter().map(|member| member.rpc).collect())
 }

@@ -470,7 +470,10 @@ impl Members {
         if self.status().members.iter().any(|member| member.id == id) {
             Ok(())
         } else {
-            Err(invalid("id", "is not a member of this cluster"))
+            Err(invalid(
+                "id",
+                &format!("{id} is not a member of this cluster, or has not joined yet"),
+            ))
         }
     }
 
