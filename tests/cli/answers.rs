@@ -11,7 +11,6 @@ use tenure_jepsen::eventually;
 use tenure_jepsen::http::{self, Answer, Connection};
 use tenure_jepsen::problem::{assert_at, assert_members, assert_problem};
 use tenure_jepsen::process::{Process, tenure};
-use tokio::time::Instant;
 
 const ATTEMPT: &str = "0192d3a1-secret-attempt";
 const PRINT: &str = "0123456789abcdef";
@@ -83,12 +82,11 @@ fn answers_for_a_record_in_progress_have_all_members() {
     let again = ask.outcome("acquire", &mine, "acquired", &ACQUIRED);
     assert_eq!((&again["token"], &again["resumed"]), (&token, &json!(true)));
 
-    // The leader responds with a read only within 100 ms of a write.
-    let held = eventually("a request closely follows a write", Duration::from_secs(30), || {
-        let began = Instant::now();
-        ask.post("release", &json!({ "scope": "clock", "key": "k", "token": 1 }));
-        let held = ask.post("acquire", &name);
-        (began.elapsed() < Duration::from_millis(100)).then_some(held)
+    // The leader responds with a read only within 100 ms of a write, so each try renews the lease.
+    let renewal = with(&name, json!({ "token": token, "lease_ms": 50_000 }));
+    let held = eventually("a duplicate is served by a read", Duration::from_secs(60), || {
+        ask.post("extend", &renewal);
+        Some(ask.post("acquire", &name)).filter(|held| held.body()["at"]["slot"].is_null())
     });
     let retry_after = held.header("retry-after").unwrap().to_owned();
     let body = assert_problem(&held, 409, "in_progress", &HELD);

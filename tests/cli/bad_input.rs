@@ -681,7 +681,7 @@ fn requests_with_unsent_bodies_do_not_block_others() {
 
 #[test]
 fn slow_and_idle_connections_use_little_memory_and_are_closed() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::steady();
     let node = cluster.nodes()[0].clone();
     let memory = resident(&node);
 
@@ -697,8 +697,12 @@ fn slow_and_idle_connections_use_little_memory_and_are_closed() {
     let silent = dial(&node.http);
     let mute = dial(&node.rpc);
     let slow_magic = drip(dial(&node.rpc), [MAGIC.as_slice(), &[0; 99]].concat());
-    let mut half_frame = client(&node);
+    let (mut half_frame, began) = (client(&node), Instant::now());
     half_frame.write_all(&[9, 0, 0, 0, 1, 2]).unwrap();
+    let half_frame = std::thread::spawn(move || {
+        closes(half_frame);
+        began.elapsed()
+    });
     let idle_client = client(&node);
 
     let idle: Vec<(TcpStream, TcpStream)> =
@@ -715,7 +719,6 @@ fn slow_and_idle_connections_use_little_memory_and_are_closed() {
     for stream in [mute, slow_magic] {
         assert!(closes(stream) < Duration::from_secs(10));
     }
-    assert_open(&half_frame);
     for stream in [slow_head, silent] {
         closes(stream);
     }
@@ -726,8 +729,8 @@ fn slow_and_idle_connections_use_little_memory_and_are_closed() {
         closes(http);
     }
     // A client may be idle for any time, but must complete a frame that it has begun.
+    assert!(half_frame.join().unwrap() > Duration::from_secs(10));
     assert_open(&idle_client);
-    closes(half_frame);
     assert_unharmed(&mut cluster, memory);
 }
 

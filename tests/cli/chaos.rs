@@ -223,7 +223,7 @@ fn what_cannot_be_run_or_read_is_one_line_and_not_tested() {
     );
 }
 
-/// The verdict on a script that is over at once. In it, `$0` is `tenure`.
+/// The verdict on a short script. In it, `$0` is `tenure`, and the file `log` has the run's messages.
 fn verdict_on(script: &str) -> Value {
     verdict_with(&["--seconds", "1", "--faults", "repeat"], script)
 }
@@ -233,8 +233,10 @@ fn verdict_with(flags: &[&str], script: &str) -> Value {
     let mut command = tenure(&["-o", "json", "chaos"]);
     command.args(flags).current_dir(directory.path()).stdout(Stdio::piped());
     command.args(["--effects", "effects", "--", "sh", "-c", script]).arg(binary());
-    let output = command.output().unwrap();
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("no verdict: {output:?}"))
+    let log = directory.path().join("log");
+    let output = command.stderr(File::create(&log).unwrap()).output().unwrap();
+    serde_json::from_slice(&output.stdout)
+        .unwrap_or_else(|_| panic!("no verdict: {output:?}, {:?}", std::fs::read_to_string(log)))
 }
 
 /// A script that runs one action with these flags. Its effect has this token.
@@ -341,8 +343,8 @@ fn a_service_that_never_sends_a_duplicate_is_not_tested_unless_it_only_holds_loc
             (run("--lock-only"), "valid"),
         ] {
             threads.spawn(move || {
-                // The first fault comes within two seconds.
-                let verdict = verdict_on(&format!("{script}; sleep 3"));
+                let after_a_fault = "until grep -q 's  repeat: ' log; do sleep 0.1; done";
+                let verdict = verdict_on(&format!("{after_a_fault}; {script}"));
                 assert_eq!(verdict["verdict"], wanted, "{script}: {verdict}");
                 let is_named = verdict["not_tested"].to_string().contains("no duplicate");
                 assert_eq!(is_named, wanted != "valid", "{verdict}");
