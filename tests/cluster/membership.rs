@@ -882,7 +882,7 @@ async fn a_client_of_another_cluster_is_refused() {
     let cluster = Cluster::start(1).await;
     let refused = cluster.caller_of(1, "another").await;
     assert!(matches!(refused, Err(DialError::Refused { .. })), "{refused:?}");
-    assert!(cluster.caller_of(1, "test").await.is_ok());
+    assert!(cluster.caller_of(1, &Options::default().cluster_id).await.is_ok());
 }
 
 /// A leader gives up a connection without an answer, and dials again. The node must close the old

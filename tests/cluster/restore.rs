@@ -31,7 +31,7 @@ async fn saved(cluster: &Cluster, id: u64) -> Vec<u8> {
         file.extend(part);
         Ok(())
     };
-    state.save_backup(&snapshot, ("test", id), false, &mut sink).unwrap();
+    state.save_backup(&snapshot, (&Options::default().cluster_id, id), false, &mut sink).unwrap();
     file
 }
 

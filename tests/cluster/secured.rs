@@ -477,7 +477,7 @@ async fn a_client_cannot_forward_and_cannot_speak_as_a_peer() {
         }
         assert!(cause.to_string().contains("speaks only TLS"), "{error:?}");
     }
-    let foreign = Ca::new("test").access(Some(FIRST_ADMIN));
+    let foreign = Ca::new(&Options::default().cluster_id).access(Some(FIRST_ADMIN));
     assert!(cluster.caller_with(1, Some(&foreign)).await.is_err());
 }
 

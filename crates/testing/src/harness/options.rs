@@ -49,7 +49,9 @@ impl Default for Options {
             regions: BTreeMap::new(),
             config,
             max_version: ClusterVersion::NEWEST,
-            cluster_id: "test".to_owned(),
+            // A node keeps dialling an address that was given up. If another process's cluster gets
+            // that port, it must refuse the call.
+            cluster_id: format!("test-{}", std::process::id()),
             own_threads: false,
             tracing: None,
             secured: false,
