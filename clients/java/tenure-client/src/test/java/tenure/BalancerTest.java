@@ -10,6 +10,8 @@ import java.net.Socket;
 import java.net.URI;
 import java.time.Duration;
 import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -74,29 +76,45 @@ class BalancerTest {
     threads.shutdown();
   }
 
+  /** No timeout ends a request before the call has failed. */
+  private Tenure client() {
+    node.answer("/v1/scopes/s/keys/k", 404, "{\"code\":\"absent\"," + FakeNode.AT + "}");
+    return Tenure.builder()
+        .ignoreEnvironment()
+        .followLeader(false)
+        .dialTimeout(Duration.ofSeconds(60))
+        .sendTimeout(Duration.ofSeconds(60))
+        .timeout(Duration.ofSeconds(30))
+        .endpoints("127.0.0.1:" + balancer.getLocalPort())
+        .build();
+  }
+
+  /** Reads share no batch, so each needs a connection. */
+  private static List<? extends CompletableFuture<? extends Optional<?>>> reads(Tenure tenure) {
+    return Stream.generate(() -> tenure.async().get(NAME, Options.defaults())).limit(9).toList();
+  }
+
   @Test
   void noResendLandsOnTheFrozenLeader() throws InterruptedException {
     node.headers.put("x-tenure-leader", "old:1");
-    node.answer("/v1/scopes/s/keys/k", 404, "{\"code\":\"absent\"," + FakeNode.AT + "}");
-    // No timeout ends a request before the call has failed.
-    try (Tenure tenure =
-        Tenure.builder()
-            .ignoreEnvironment()
-            .followLeader(false)
-            .dialTimeout(Duration.ofSeconds(60))
-            .sendTimeout(Duration.ofSeconds(60))
-            .timeout(Duration.ofSeconds(30))
-            .endpoints("127.0.0.1:" + balancer.getLocalPort())
-            .build()) {
+    try (Tenure tenure = client()) {
       tenure.acquire(NAME);
       isFrozen = true;
-      // Reads share no batch, so each needs a connection.
-      var calls =
-          Stream.generate(() -> tenure.async().get(NAME, Options.defaults())).limit(9).toList();
+      var calls = reads(tenure);
       lostReads.acquire(calls.size());
       node.headers.put("x-tenure-leader", "new:1");
       isReplaced = true;
       assertThat(calls).allSatisfy(call -> assertThat(call.join()).isEmpty());
+    }
+  }
+
+  @Test
+  void afterADialHasLostNoRequestLandsOnTheFrozenNode() {
+    isFrozen = true;
+    isReplaced = true;
+    try (Tenure tenure = client()) {
+      tenure.acquire(NAME);
+      assertThat(reads(tenure)).allSatisfy(call -> assertThat(call.join()).isEmpty());
     }
   }
 }

@@ -68,6 +68,25 @@ class RoutingTest {
   }
 
   @Test
+  void aSlowDialLosesToAnotherEndpointEvenIfItsNodeLeads() throws IOException {
+    try (FakeNode silent = new FakeNode(task -> {});
+        Tenure tenure = builder(silent, one).dialTimeout(Duration.ofMinutes(5)).build()) {
+      one.headers.put("x-tenure-leader", silent.address());
+      assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
+    }
+  }
+
+  @Test
+  void aSlowDialGoesOnBesideTheOthers() throws IOException {
+    CompletableFuture<Void> hasRival = new CompletableFuture<>();
+    try (FakeNode slow = new FakeNode(hasRival::thenRunAsync);
+        FakeNode silent = new FakeNode(task -> hasRival.complete(null));
+        Tenure tenure = builder(slow, silent).dialTimeout(Duration.ofMinutes(5)).build()) {
+      assertThat(tenure.acquire(NAME)).isInstanceOf(Acquired.class);
+    }
+  }
+
+  @Test
   void commandsGoToTheRegionUntilItFails() {
     two.headers.put("x-tenure-region", "us");
     two.then("/v1/acquire", 503, refusal("shutting_down"));

@@ -1,8 +1,11 @@
 package tenure.internal;
 
+import static java.util.concurrent.CompletableFuture.supplyAsync;
+
 import java.io.IOException;
 import java.net.http.HttpClient;
 import java.security.GeneralSecurityException;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -26,10 +29,9 @@ final class Dialer {
   /** After a waiter's node has failed, only a response of this age shows that a node is alive. */
   private static final long FRESH = Time.SECOND;
 
-  /** The maximum of an address's probes in flight. Each takes a thread and a connection. */
+  /** The maximum of an address's probes in flight, and of redials. Each takes a thread. */
   private static final int MAX_PROBES = 4;
 
-  private static final Failed SLOW_DIAL = new Failed(false, Http.SILENT, false);
   private static final String OTHER_CLUSTER =
       "the node belongs to another cluster than this client: if that is intended, as after a"
           + " restart of `tenure dev`, make a new client or restart this program; else check"
@@ -47,7 +49,9 @@ final class Dialer {
   final OverdueWatch overdue;
   private final Map<Address, Long> knownUntil = new ConcurrentHashMap<>();
   private final Map<String, CompletableFuture<Exchange>> questions = new ConcurrentHashMap<>();
+  private final Map<Address, CompletableFuture<Reached>> dials = new ConcurrentHashMap<>();
   private final Map<Address, Semaphore> probes = new ConcurrentHashMap<>();
+  private final Semaphore redials = new Semaphore(MAX_PROBES);
 
   /** The addresses whose last status was of this cluster. Others say nothing about its leader. */
   private final Set<Address> members = ConcurrentHashMap.newKeySet();
@@ -115,58 +119,84 @@ final class Dialer {
     return new Reached(address, obstacle);
   }
 
-  /** As {@link #reach}, for a command, which leaves a slow dial for the next endpoint. */
+  /** As {@link #reach}, for a command, which may get another endpoint if this one is slow. */
   Reached reachSoon(Address address) {
     // The node of a region that is cut off would respond before a distant leader.
     if (settings.region() != null) {
       return reach(address);
     }
+    // A balancer may give any new connection to a silent node, and a request there would have no
+    // reason to leave. So the request gets a connection that has responded.
     boolean isInDoubt =
         overdue.isInDoubt(address) && route.isOnlyEndpoint(address) && members.contains(address);
-    Reached exclusive = isInDoubt ? reachExclusively(address) : null;
-    if (exclusive != null) {
-      return exclusive;
-    }
-    if (isKnown(address)) {
-      return new Reached(address, null);
-    }
-    Failed unprepared = http.prepare(address);
-    if (unprepared != null) {
-      return new Reached(address, unprepared);
-    }
-    var dial = CompletableFuture.supplyAsync(() -> reach(address), threads::send);
-    if (overdue.await(address, dial)) {
-      return dial.join();
-    }
-    // The next dial may lead to another node.
-    questions.remove("meet " + address);
-    return new Reached(address, SLOW_DIAL);
-  }
-
-  /**
-   * A balancer may give any new connection to a silent node, and a request there would have no
-   * reason to leave. So the request gets a connection that has responded. Null if there is none.
-   */
-  private Reached reachExclusively(Address address) {
-    HttpClient connected = clients.takeConnected();
-    if (connected != null) {
+    HttpClient connected = isInDoubt ? clients.takeConnected() : null;
+    if (connected != null || (!isInDoubt && isKnown(address))) {
       return new Reached(address, null, connected);
     }
-    HttpClient client = http.prepare(address) == null ? clients.takeUnconnected() : null;
-    if (client == null) {
-      return null;
+    Failed unprepared = http.prepare(address);
+    HttpClient exclusive = isInDoubt && unprepared == null ? clients.takeUnconnected() : null;
+    if (unprepared != null || (exclusive == null && isKnown(address))) {
+      return new Reached(address, unprepared);
     }
-    var dial = CompletableFuture.supplyAsync(() -> greet(address, client), threads::send);
-    Exchange obstacle = overdue.await(address, dial) ? dial.join() : SLOW_DIAL;
-    if (obstacle == null) {
-      return new Reached(address, null, client);
+    return race(address, dial(address, exclusive));
+  }
+
+  /** A slow dial goes on beside its rivals, and the first to succeed wins. */
+  private Reached race(Address address, CompletableFuture<Reached> dial) {
+    CompletableFuture<Reached> first = dial.copy();
+    Runnable rivals = () -> dialRivals(address, first);
+    Threads.Timer slow = threads.after(overdue.headStart(address), () -> threads.send(rivals));
+    Reached winner = first.join();
+    slow.cancel();
+    if (winner != dial.getNow(null)) {
+      overdue.doubt(address);
+      route.leave(address, 0);
+      offer(dial, first);
     }
-    dial.thenAccept(late -> clients.giveBack(client, late == null));
-    // More of them may lead to a silent node, and the call must not try them one by one.
-    for (HttpClient other : clients.takeDoubted()) {
-      threads.send(() -> clients.giveBack(other, greet(address, other) == null));
+    return winner;
+  }
+
+  private void offer(CompletableFuture<Reached> dial, CompletableFuture<Reached> first) {
+    dial.thenAccept(
+        reached -> {
+          if (reached.obstacle() == null && !first.complete(reached)) {
+            http.giveBack(reached, true);
+          }
+        });
+  }
+
+  /** Dials the other endpoints, or else the only one again. */
+  private void dialRivals(Address address, CompletableFuture<Reached> first) {
+    findFallbacks(address);
+    List<Address> others = route.otherThan(address);
+    others.forEach(other -> offer(dial(other, null), first));
+    if (others.isEmpty()) {
+      // All connections in doubt may be silent, but of two new ones in a row at most one.
+      clients.takeDoubted().forEach(doubted -> offer(dial(address, doubted), first));
+      for (int turn = 0; turn < 2 && redials.tryAcquire(); turn++) {
+        var redial = dial(address, clients.takeUnconnected());
+        offer(redial.whenComplete((reached, error) -> redials.release()), first);
+      }
     }
-    return new Reached(address, obstacle);
+  }
+
+  /** Dials in the background. Without an exclusive client, all callers share one dial. */
+  private CompletableFuture<Reached> dial(Address address, HttpClient exclusive) {
+    if (exclusive != null) {
+      return supplyAsync(() -> reachExclusively(address, exclusive), threads::send);
+    }
+    Supplier<Reached> dial = () -> reach(address, any -> greet(any, null));
+    return dials.compute(
+        address,
+        (same, last) -> last == null || last.isDone() ? supplyAsync(dial, threads::send) : last);
+  }
+
+  private Reached reachExclusively(Address address, HttpClient exclusive) {
+    Exchange obstacle = greet(address, exclusive);
+    if (obstacle != null) {
+      clients.giveBack(exclusive, false);
+    }
+    return new Reached(address, obstacle, obstacle == null ? exclusive : null);
   }
 
   /** Adds the other IP addresses of an endpoint's host name to the route. */

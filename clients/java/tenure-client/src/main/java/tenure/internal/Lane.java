@@ -176,7 +176,7 @@ final class Lane {
     isWatched = false;
     Ticket first = first();
     if (first != null) {
-      // A slow dial takes three threads. One spare dial is enough to get past a silent node.
+      // A slow dial takes several threads. One spare dial is enough to get past a silent node.
       boolean needsDial = dialing.get() <= queue.size();
       if (senders < connections && needsDial && Time.now() - first.since >= STALL) {
         senders++;

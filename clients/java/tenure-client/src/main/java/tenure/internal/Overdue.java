@@ -6,8 +6,8 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * Decides when an overdue request or dial leaves its address. It does no I/O and reads no clock.
- * {@link OverdueWatch} serializes the calls, and sends the probes.
+ * Decides when an overdue request leaves its address. It does no I/O and reads no clock. {@link
+ * OverdueWatch} serializes the calls, and sends the probes.
  *
  * <p>A delay alone never causes a second write. A request is resent only if the leader has changed
  * and a later request has overtaken it, or if its address responds to no probe while another
@@ -39,7 +39,6 @@ final class Overdue {
   /** How long the home node gets to hand a request back after a leader change. */
   private static final long HOME_STAY = Time.SECOND;
 
-  private static final long DOUBTED_DIAL = 100 * Time.MS;
   private static final long NEVER = Long.MIN_VALUE / 2;
 
   private final Map<Address, Peer> peers = new HashMap<>();
@@ -58,13 +57,10 @@ final class Overdue {
 
   private int dropped;
 
-  /** Grows while dials are left, so that one gets to finish if all are slow. */
-  private long minDial;
-
   /** How many peers have a probe without a response, and are not found silent yet. */
   private int suspects;
 
-  /** What to do about a request or a dial. */
+  /** What to do about a request. */
   enum Step {
     WAIT,
     /** Probe another endpoint. */
@@ -74,7 +70,7 @@ final class Overdue {
     LEAVE
   }
 
-  /** A request or a dial without a response. */
+  /** A request without a response. */
   static final class Pending {
     final Address address;
     final long sentAt;
@@ -92,7 +88,6 @@ final class Overdue {
     private int changes;
 
     private boolean wasExcused;
-    private boolean wasOvertaken;
 
     private Pending(Address address, boolean isWait, long sentAt, long delay) {
       this.address = address;
@@ -141,10 +136,9 @@ final class Overdue {
     return true;
   }
 
-  Pending dial(Address address, long now) {
-    Peer peer = peer(address);
-    long least = isInDoubt(address, now) ? DOUBTED_DIAL : MIN_DELAY;
-    return new Pending(address, false, now, Math.max(least, Math.max(2 * peer.setup, minDial)));
+  /** How long a dial runs before others start beside it. */
+  long headStart(Address address) {
+    return Math.max(MIN_DELAY, 2 * peer(address).setup);
   }
 
   /** Notes how long a response took. A wait says nothing about the cluster's speed. */
@@ -157,7 +151,6 @@ final class Overdue {
   /** Notes how long the first response on a connection took. */
   void connected(Address address, long setup) {
     peer(address).setup = setup;
-    minDial = Math.min(minDial, 2 * setup);
   }
 
   /**
@@ -216,7 +209,7 @@ final class Overdue {
     boolean isOvertaken = latestAnsweredSendAt >= request.overdueAt;
     boolean staysHome = request.isHome && now - Math.max(request.sentAt, changedAt) < HOME_STAY;
     if (peer.isSilent || (!isParked && !staysHome && isOvertaken && request.changes != changes)) {
-      peer.leftAt = now;
+      doubt(request.address, now);
       return Step.LEAVE;
     }
     if (isParked) {
@@ -232,25 +225,6 @@ final class Overdue {
     peer.probedAt = now;
     suspects++;
     return Step.ASK_AND_PROBE;
-  }
-
-  /** As {@link #look}. A dial has sent no command, so any later response is enough to leave it. */
-  Step lookAtDial(Pending dial, long now) {
-    if (isExcused(dial, now)) {
-      return Step.WAIT;
-    }
-    if (latestAnsweredSendAt <= dial.sentAt || dial.address.hasName(leader)) {
-      return mayAsk(dial, now) ? Step.ASK : Step.WAIT;
-    }
-    if (!dial.wasOvertaken && !isInDoubt(dial.address, now)) {
-      // In a slow client, both responses arrive at about the same time.
-      dial.wasOvertaken = true;
-      dial.lookAt = now + (now - dial.sentAt) / 3;
-      return Step.WAIT;
-    }
-    peer(dial.address).leftAt = now;
-    minDial = Math.max(minDial, (now - dial.sentAt) * 5 / 2);
-    return Step.LEAVE;
   }
 
   /** After a stall of the client, the response may have arrived and not be read yet. */
@@ -279,6 +253,10 @@ final class Overdue {
     Address chosen = others.stream().min(Comparator.comparing(this::peer, order)).orElseThrow();
     peer(chosen).askedAt = now;
     return chosen;
+  }
+
+  void doubt(Address address, long now) {
+    peer(address).leftAt = now;
   }
 
   /** Whether a new connection to this address may lead to a silent node. */

@@ -1,22 +1,14 @@
 package tenure.internal;
 
-import static java.util.concurrent.TimeUnit.NANOSECONDS;
-
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.TimeoutException;
 import tenure.internal.Overdue.Pending;
 import tenure.internal.Overdue.Step;
 
 /** Applies {@link Overdue} to the requests in flight, which share one timer. */
 final class OverdueWatch {
-  /** Until a JVM has had its first response, it loads classes, and more probes only slow it. */
-  private static final int COLD_ASKS = 2;
-
   private final Overdue rules = new Overdue();
   private final Map<Pending, Http.Flight> flights = new IdentityHashMap<>();
   private final Map<Address, String> named = new ConcurrentHashMap<>();
@@ -25,7 +17,6 @@ final class OverdueWatch {
   private final Threads threads;
   private Threads.Timer timer = Threads.Timer.NONE;
   private long sweepAt = Long.MAX_VALUE;
-  private long coldAsks;
 
   OverdueWatch(Dialer dialer, Route route, Threads threads) {
     this.dialer = dialer;
@@ -77,29 +68,12 @@ final class OverdueWatch {
     return rules.isInDoubt(address, Time.now());
   }
 
-  /** Waits for a dial. Returns false if the caller should leave it for the next endpoint. */
-  boolean await(Address address, CompletableFuture<?> done) {
-    Pending dial;
-    synchronized (this) {
-      dial = rules.dial(address, Time.now());
-    }
-    while (!endsWithin(done, dial.lookAt - Time.now())) {
-      synchronized (this) {
-        if (leaves(address, rules.lookAtDial(dial, Time.now()))) {
-          return false;
-        }
-      }
-    }
-    return true;
+  synchronized void doubt(Address address) {
+    rules.doubt(address, Time.now());
   }
 
-  private static boolean endsWithin(CompletableFuture<?> done, long limit) {
-    try {
-      done.get(limit, NANOSECONDS);
-    } catch (ExecutionException | TimeoutException | InterruptedException unfinished) {
-      // Only a flight interrupts a sender, and the caller gets the failure from the future.
-    }
-    return done.isDone();
+  synchronized long headStart(Address address) {
+    return rules.headStart(address);
   }
 
   private void sweepBy(long due) {
@@ -136,8 +110,7 @@ final class OverdueWatch {
     if (step == Step.ASK_AND_PROBE) {
       threads.send(() -> dialer.probe(address));
     }
-    boolean asks = step == Step.ASK_AND_PROBE || step == Step.ASK;
-    if (asks && (Http.isWarm || coldAsks++ < COLD_ASKS)) {
+    if (step == Step.ASK_AND_PROBE || step == Step.ASK) {
       threads.send(() -> askOtherThan(address, step == Step.ASK_AND_PROBE));
     }
     return step == Step.LEAVE;

@@ -23,7 +23,6 @@ import tools.jackson.databind.json.JsonMapper;
 class OverdueTableTest {
   private final Overdue rules = new Overdue();
   private final Map<String, Pending> pending = new LinkedHashMap<>();
-  private final Set<String> dials = new HashSet<>();
   private final Set<String> left = new HashSet<>();
 
   /** The number of questions when each request began. */
@@ -76,9 +75,9 @@ class OverdueTableTest {
 
   private void look(String id, Pending due) {
     long now = due.lookAt;
-    Step step = dials.contains(id) ? rules.lookAtDial(due, now) : rules.look(due, now);
+    Step step = rules.look(due, now);
     if (step == Step.LEAVE) {
-      drops += !dials.contains(id) && rules.drops(now) ? 1 : 0;
+      drops += rules.drops(now) ? 1 : 0;
       pending.remove(id);
       left.add(id);
     } else if (step != Step.WAIT) {
@@ -93,10 +92,6 @@ class OverdueTableTest {
     questionsAt.putIfAbsent(id, questions);
     switch (step.get("do").stringValue()) {
       case "send" -> pending.put(id, rules.request(node, step.has("wait"), now));
-      case "dial" -> {
-        dials.add(id);
-        pending.put(id, rules.dial(node, now));
-      }
       case "answer" -> {
         Pending request = pending.remove(id);
         rules.responded(request.address, request.sentAt, "", now);

@@ -46,12 +46,8 @@ class OverdueTest {
   }
 
   @Test
-  void anAddressIsInDoubtForAMinuteAfterItsDialIsLeft() {
-    Pending dial = rules.dial(B, now);
-    do {
-      now = dial.lookAt;
-      respond(C, "a:1");
-    } while (rules.lookAtDial(dial, now) != Step.LEAVE);
+  void anAddressIsInDoubtForAMinute() {
+    rules.doubt(B, now);
     assertThat(rules.isInDoubt(B, now)).isTrue();
     assertThat(rules.isInDoubt(C, now)).isFalse();
     assertThat(rules.isInDoubt(B, now + 60_000 * MS)).isFalse();
