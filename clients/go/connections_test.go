@@ -104,7 +104,7 @@ func TestATransferClosesNoSlowConnection(t *testing.T) {
 	equal(t, g.lastConnection(), first)
 }
 
-func TestADialThatABalancerGivesToAFrozenNodeIsLeft(t *testing.T) {
+func TestADialThatABalancerGivesToAFrozenNodeLosesToTheNext(t *testing.T) {
 	t.Parallel()
 	var hasFrozen atomic.Bool
 	g := startGateway(t, false, func(*http.Request) {
@@ -171,4 +171,40 @@ func TestACallGetsASlowNewConnectionWhileTheOnlyOneIsBusy(t *testing.T) {
 	eventually(t, isBusy.Load)
 	isSlow.Store(true)
 	is(t, withdraw(client), nil)
+}
+
+// startSlowToConnect returns a node whose dials are slow after the first few, and counts all dials.
+// It keeps no connection after a probe.
+func startSlowToConnect(t *testing.T, fast int64, dials *atomic.Int64) *node {
+	return start(t, &node{intercept: func(w http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path == "/livez" {
+			w.Header().Set("Connection", "close")
+		} else if r.URL.Path == "/v1/cluster" && dials.Add(1) > fast {
+			time.Sleep(time.Duration(slowerThanADial))
+		}
+		return false
+	}})
+}
+
+func TestACallStaysWithTheWinnerOfARaceOfDials(t *testing.T) {
+	t.Parallel()
+	// On a busy machine, the first node may win.
+	eventually(t, func() bool {
+		var dials, others atomic.Int64
+		config := patient
+		config.SendTimeout = 10 * time.Second // a longer send would probe its node
+		first, winner := startSlowToConnect(t, 0, &dials), startSlowToConnect(t, 1, &others)
+		is(t, withdraw(clientOf(config, first, winner)), nil)
+		equal(t, dials.Load(), 1)
+		return len(winner.paths()) == 1
+	})
+}
+
+func TestAClientWithARegionWaitsForItsSlowDial(t *testing.T) {
+	t.Parallel()
+	config := patient
+	config.Region = "eu"
+	first := startSlowToConnect(t, 0, new(atomic.Int64))
+	is(t, withdraw(clientOf(config, first, start(t, &node{}))), nil)
+	equal(t, first.paths(), []string{"/v1/withdraw"})
 }

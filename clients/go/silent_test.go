@@ -157,10 +157,12 @@ func TestASlowClusterGetsNoSecondWrite(t *testing.T) {
 
 func TestANewClientLeavesASilentFirstEndpoint(t *testing.T) {
 	t.Parallel()
-	c := startTrio(t, 1)
-	c.isFirstFrozen.Store(true)
-	is(t, errOf(clientOf(patient, c.nodes...).Acquire(ctx, "s", "k")), nil)
-	equal(t, c.commands.Load(), 1)
+	for leader := range 2 {
+		c := startTrio(t, leader)
+		c.isFirstFrozen.Store(true)
+		is(t, errOf(clientOf(patient, c.nodes...).Acquire(ctx, "s", "k")), nil)
+		equal(t, c.commands.Load(), 1)
+	}
 }
 
 func TestPromptResponsesCauseNoExtraRequest(t *testing.T) {

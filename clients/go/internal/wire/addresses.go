@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"time"
 )
 
@@ -33,22 +34,24 @@ func (c *Cluster) dial(ctx context.Context, node Address) (*conn, error) {
 
 func (c *Cluster) dialAny(ctx context.Context, node Address) (*conn, error) {
 	host, _, _ := net.SplitHostPort(node.HostPort)
-	if _, err := netip.ParseAddr(host); err == nil || c.Dial != nil {
-		return c.open(ctx, peer{Address: node})
+	ips := []string{""}
+	if _, err := netip.ParseAddr(host); err != nil && c.Dial == nil {
+		brief, cancel := context.WithTimeout(ctx, c.DialTimeout)
+		defer cancel()
+		if ips, err = c.lookUpIPs(brief, host); err != nil {
+			return nil, &dialError{error: err}
+		}
+		ips = c.monitor.ordered(node, ips)
 	}
-	brief, cancel := context.WithTimeout(ctx, c.DialTimeout)
-	defer cancel()
-	ips, err := c.lookUpIPs(brief, host)
-	if err != nil {
-		return nil, &dialError{error: err}
+	if len(ips) == 1 && len(c.Endpoints) == 1 && c.Region == "" {
+		ips = slices.Repeat(ips, 3) // a load balancer may choose another node each time
 	}
-	ips, headStart := c.monitor.plan(node, ips)
-	return c.race(ctx, node, ips, headStart)
+	return c.race(ctx, node, ips)
 }
 
 // race dials the addresses in order. A slow dial goes on while the next one begins, and the first
 // connection wins.
-func (c *Cluster) race(ctx context.Context, node Address, ips []string, headStart time.Duration) (*conn, error) {
+func (c *Cluster) race(ctx context.Context, node Address, ips []string) (*conn, error) {
 	type dialled struct {
 		to   peer
 		conn *conn
@@ -79,7 +82,7 @@ func (c *Cluster) race(ctx context.Context, node Address, ips []string, headStar
 		}
 		var slow <-chan time.Time
 		if len(ips) > 0 {
-			slow = time.After(headStart)
+			slow = time.After(c.monitor.headStart(node))
 		}
 		select {
 		case <-slow:

@@ -185,6 +185,7 @@ type delivery struct {
 	hasPlace       bool          // that connection is one for long waits
 	wasHeld        bool          // a node has said so
 	hasLeft        bool          // the last send made it leave its node
+	winner         Address       // it has beaten the dial of the last send
 	mayShare       bool
 	expires        bool
 	isRetry        bool
@@ -295,6 +296,7 @@ func (d *delivery) prepare() (*ticket, *lane) {
 		validity:    call.validity(d.waited),
 		waits:       d.waited > 0,
 		stays:       call.NoEarlyResend,
+		winner:      d.winner,
 		sendTimeout: d.waited + call.SendTimeout,
 		deadline:    d.deadline,
 	}
@@ -338,6 +340,7 @@ func (d *delivery) prepare() (*ticket, *lane) {
 
 // judge decides whether a result ends the call, and if not, how long to pause.
 func (d *delivery) judge(t *ticket, r result) (pause time.Duration, isLast bool) {
+	d.winner = r.winner
 	if r.err == errCalledOff || r.isOutdated {
 		return 0, false
 	}

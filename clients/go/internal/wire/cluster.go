@@ -82,7 +82,7 @@ type lanes struct {
 // New makes a Cluster. It connects at the first call.
 func New(settings Settings) *Cluster {
 	c := &Cluster{Settings: settings, lookUpIPs: lookUpIPs}
-	c.monitor.cluster, c.monitor.rules = c, newOverdue(settings.Region != "")
+	c.monitor.cluster, c.monitor.rules = c, newOverdue()
 	c.queuePlaces, c.turns.places = make(chan struct{}, queueConnections), make(chan struct{}, turnConnections)
 	c.probes.named = map[Address]naming{}
 	c.probes.latest, c.probes.heardAt = map[Address]*probe{}, map[Address]time.Duration{}
@@ -136,7 +136,8 @@ type result struct {
 
 	// If there was none.
 	err    error
-	unsent bool // no byte of it was written
+	unsent bool    // no byte of it was written
+	winner Address // the endpoint that has beaten its dial
 }
 
 // parse reads the body. One that is no JSON has no members.

@@ -29,6 +29,7 @@ const (
 var (
 	errTimedOut     = errors.New("timed out")
 	errNoConnection = errors.New("timed out waiting for a connection")
+	errSlowDial     = errors.New("it is slow to connect, and another node responds")
 	errCalledOff    = errors.New("another command has left its batch")
 )
 
@@ -42,6 +43,7 @@ type ticket struct {
 	expires     bool    // whether it gets a not_after_ms
 	waits       bool    // whether its node may hold it until the record changes
 	stays       bool    // whether it must not be resent because it is overdue
+	winner      Address // of its call's last race: a dial there starts no further race
 	sendTimeout time.Duration
 	validity    time.Duration // see [Call.validity]
 	done        chan result
@@ -72,6 +74,7 @@ func kindOf(batch []*ticket) flightKind {
 type trip struct {
 	lane   *lane
 	node   Address
+	winner Address
 	wanted int // how many tickets still want its answer
 	cancel context.CancelCauseFunc
 	// Until it has a connection, it can be called off, and nothing is sent.
@@ -190,13 +193,16 @@ func (l *lane) drop(t *ticket, evenIfSent bool) (node Address, sent bool) {
 	return t.trip.node, true
 }
 
-// callOff ends a request, unless it has a connection by now.
-func (l *lane) callOff(t *trip, why error) {
+// race dials the other endpoints beside a slow dial. If one responds first, the request is called off
+// and sent there. The transport lets the slow dial finish, and keeps its connection.
+func (l *lane) race(ctx context.Context, t *trip) {
+	winner := l.cluster.findOther(ctx, t.node, func(r result) bool { return r.status == http.StatusOK })
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !t.isConnected && !t.isOver {
-		t.isCalledOff = true
-		t.cancel(why)
+	if winner != (Address{}) && !t.isConnected && !t.isOver {
+		l.cluster.route.prefer(winner, t.node)
+		t.isCalledOff, t.winner = true, winner
+		t.cancel(errSlowDial)
 	}
 }
 
@@ -216,7 +222,7 @@ func (l *lane) sendAll() {
 		l.mu.Lock()
 		batch[0].trip.isOver = true
 		if batch[0].trip.isCalledOff {
-			r = result{node: r.node, err: context.Cause(ctx), unsent: true}
+			r = result{node: r.node, err: context.Cause(ctx), unsent: true, winner: batch[0].trip.winner}
 		}
 		if r.err == nil && r.status < http.StatusTooManyRequests {
 			l.movedAt = time.Now()
@@ -290,7 +296,15 @@ func (l *lane) send(ctx context.Context, batch []*ticket) result {
 	} else if first.op != OpGet {
 		body, _ = json.Marshal(&first.command)
 	}
+	slow := time.AfterFunc(l.cluster.monitor.headStart(node), func() {
+		// The home node would win even if it is cut off, and other nodes are far away.
+		if l.cluster.Region == "" && node != first.winner {
+			l.race(ctx, first.trip)
+		}
+	})
+	defer slow.Stop()
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
+		slow.Stop()
 		l.mu.Lock()
 		isCalledOff := first.trip.isCalledOff
 		first.trip.isConnected = !isCalledOff
@@ -301,7 +315,7 @@ func (l *lane) send(ctx context.Context, batch []*ticket) result {
 		}
 		used := got.Conn.(*conn)
 		used.resets.Store(!slices.ContainsFunc(batch, func(t *ticket) bool { return t.op != OpAcquire }))
-		l.cluster.monitor.sent(first.trip, &used.link)
+		l.cluster.monitor.sent(first.trip, kindOf(batch), first.to != Address{}, &used.link)
 	}})
 	request := l.cluster.newRequest(traced, node, path, body)
 	if traceParent != "" {
@@ -311,7 +325,6 @@ func (l *lane) send(ctx context.Context, batch []*ticket) result {
 		go l.cluster.watch(ctx, node, first.trip.cancel)
 	}
 	sentAt := clock.Now()
-	l.cluster.monitor.begin(first.trip, kindOf(batch), first.to != Address{})
 	r := l.cluster.exchange(l.cluster.transport, node, request)
 	l.cluster.monitor.end(first.trip, &r)
 	r.sentAt = sentAt

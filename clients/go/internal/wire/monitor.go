@@ -33,35 +33,29 @@ func (m *monitor) now() time.Duration {
 	return m.clock.read(clock.Now())
 }
 
-// begin adds a request that waits for its connection.
-func (m *monitor) begin(t *trip, kind flightKind, isHome bool) {
+// sent adds a request that has got its connection. It may get another, if that one was closed.
+func (m *monitor) sent(t *trip, kind flightKind, isHome bool, on *link) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if t.link == nil {
+		t.place, m.trips = len(m.trips), append(m.trips, t)
+	}
 	now := clock.Now()
-	t.flight = m.rules.begin(kind, t.node, m.clock.read(now))
+	t.link, t.flight = on, m.rules.sent(kind, on, m.clock.read(now))
 	t.flight.isHome = isHome
-	t.place, m.trips = len(m.trips), append(m.trips, t)
-	m.schedule(now, overdueMin)
-}
-
-func (m *monitor) sent(t *trip, on *link) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	now := clock.Now()
-	t.link = on
-	m.rules.sent(&t.flight, on, m.clock.read(now))
 	m.schedule(now, overdueMin)
 }
 
 // end removes a request, and notes its response if it has one.
 func (m *monitor) end(t *trip, r *result) {
 	m.mu.Lock()
-	last := len(m.trips) - 1
-	m.trips[last].place = t.place
-	m.trips[t.place] = m.trips[last]
-	m.trips[last], m.trips = nil, m.trips[:last]
+	if last := len(m.trips) - 1; t.link != nil {
+		m.trips[last].place = t.place
+		m.trips[t.place] = m.trips[last]
+		m.trips[last], m.trips = nil, m.trips[:last]
+	}
 	var replaced string
-	if r.err == nil && t.flight.isSent {
+	if r.err == nil && t.link != nil {
 		now := m.clock.read(clock.Now())
 		m.rules.timed(&t.flight, now)
 		replaced = m.rules.responded(t.link, r.leader, t.flight.since, now)
@@ -94,11 +88,16 @@ func (m *monitor) leaveLeader(replaced string, responder Address) {
 	}
 }
 
-// plan returns the order in which to dial the addresses of a name, and the head start of each.
-func (m *monitor) plan(node Address, ips []string) ([]string, time.Duration) {
+func (m *monitor) ordered(node Address, ips []string) []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.rules.ordered(node, ips), m.rules.dialLimit(node)
+	return m.rules.ordered(node, ips)
+}
+
+func (m *monitor) headStart(node Address) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.rules.headStart(node)
 }
 
 func (m *monitor) demote(p peer) {
@@ -135,7 +134,7 @@ func (m *monitor) look() {
 			}
 		} else if v != stay {
 			verdicts[t] = v
-			if v != leaveSlowDial && m.rules.drops() || v == leaveSilent {
+			if m.rules.drops() || v == leaveSilent {
 				drops = true
 			}
 		}
@@ -151,9 +150,6 @@ func (m *monitor) look() {
 		switch v {
 		case leaveOldLeader:
 			t.cancel(errOldLeader)
-		case leaveSlowDial:
-			c.route.prefer(responder, t.node)
-			t.lane.callOff(t, errNoConnection)
 		case leaveSilent:
 			// Otherwise the responder is another address of the same name.
 			if responder != t.node {

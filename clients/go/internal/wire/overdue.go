@@ -67,7 +67,6 @@ const (
 	repeatable flightKind = iota
 	// waiting means that the node may hold the request until the record changes.
 	waiting
-	// unrepeatable requests can leave only a slow dial.
 	unrepeatable
 )
 
@@ -75,10 +74,8 @@ const (
 type flight struct {
 	kind    flightKind
 	peer    peer
-	isSent  bool
 	isHome  bool          // it goes to the node of the client's region
-	since   time.Duration // the start of the dial, and then the send
-	minDial time.Duration // as of the start, so that concurrent dials do not prolong each other
+	since   time.Duration // the send
 	changes int           // those of its link at the send
 }
 
@@ -88,7 +85,6 @@ const (
 	stay verdict = iota
 	// inquire means that the request stays, and that questions may be due.
 	inquire
-	leaveSlowDial
 	leaveOldLeader
 	leaveSilent
 )
@@ -105,8 +101,6 @@ type suspect struct {
 
 // overdue has the rules and their state. It is not safe for concurrent use.
 type overdue struct {
-	hasRegion bool
-
 	lastTook time.Duration
 	// responder has responded to the latest request that has a response, which was sent at respondedTo.
 	responder   peer
@@ -117,8 +111,6 @@ type overdue struct {
 	changes            int
 	dropped            int // changes, as of the last drop of the idle connections
 
-	// minDial grows while dials are left, so that one gets to finish if all are slow.
-	minDial  time.Duration
 	setups   map[Address]time.Duration
 	ips      map[Address][]string
 	suspects map[peer]*suspect
@@ -127,28 +119,23 @@ type overdue struct {
 	turn     int
 }
 
-func newOverdue(hasRegion bool) *overdue {
+func newOverdue() *overdue {
 	return &overdue{
-		hasRegion: hasRegion,
-		setups:    map[Address]time.Duration{},
-		ips:       map[Address][]string{},
-		suspects:  map[peer]*suspect{},
-		asking:    map[peer]int{},
+		setups:   map[Address]time.Duration{},
+		ips:      map[Address][]string{},
+		suspects: map[peer]*suspect{},
+		asking:   map[peer]int{},
 	}
 }
 
-// begin returns a request that waits for its connection.
-func (o *overdue) begin(kind flightKind, node Address, now time.Duration) flight {
-	return flight{kind: kind, peer: peer{Address: node}, since: now, minDial: o.minDial}
-}
-
-// sent notes that a request has got its connection.
-func (o *overdue) sent(f *flight, on *link, now time.Duration) {
-	f.peer, f.isSent, f.since, f.changes = on.peer, true, now, on.changes
+// sent returns a request that has got its connection.
+func (o *overdue) sent(kind flightKind, on *link, now time.Duration) flight {
+	f := flight{kind: kind, peer: on.peer, since: now, changes: on.changes}
 	// Only a load balancer can hide the old leader behind an address.
 	if f.changes != o.changes && o.leads(on.peer) {
 		f.changes = o.changes
 	}
+	return f
 }
 
 // timed notes how long the response to a request has taken.
@@ -159,9 +146,7 @@ func (o *overdue) timed(f *flight, now time.Duration) {
 }
 
 // connected notes how long the setup of a connection has taken, including its first response.
-func (o *overdue) connected(node Address, took time.Duration) {
-	o.setups[node], o.minDial = took, min(o.minDial, 2*took)
-}
+func (o *overdue) connected(node Address, took time.Duration) { o.setups[node] = took }
 
 // responded notes any response of the cluster. If the leader has changed, it returns the previous one.
 func (o *overdue) responded(on *link, leader string, sentAt, now time.Duration) (replaced string) {
@@ -196,8 +181,8 @@ func (o *overdue) leads(p peer) bool {
 	return strings.EqualFold(o.leader, p.HostPort) || o.leader == p.target()
 }
 
-// dialLimit returns the time after which a dial is slow.
-func (o *overdue) dialLimit(node Address) time.Duration { return max(overdueMin, 2*o.setups[node]) }
+// headStart returns how long a dial runs before others start beside it.
+func (o *overdue) headStart(node Address) time.Duration { return max(overdueMin, 2*o.setups[node]) }
 
 // drops reports whether a request that leaves its connection is the first since a leader change. It
 // then closes the idle connections: behind a load balancer, any of them may lead to the old leader.
@@ -233,16 +218,12 @@ func (o *overdue) ordered(node Address, ips []string) []string {
 
 // look returns what a request must do now, and the time until the next look.
 func (o *overdue) look(f *flight, now time.Duration) (verdict, time.Duration) {
-	age := now - f.since
-	if !f.isSent {
-		return o.lookAtDial(f, age)
-	}
 	if f.kind == waiting {
 		if s := o.suspects[f.peer]; s != nil && s.silentAt > f.since {
 			return leaveSilent, lookInterval
 		}
 	}
-	if f.kind == unrepeatable || f.kind == waiting && age >= parkedAfter {
+	if f.kind == unrepeatable || f.kind == waiting && now-f.since >= parkedAfter {
 		return stay, never
 	}
 	overdueAt := f.since + min(max(o.lastTook*3/2, overdueMin), overdueMax)
@@ -258,21 +239,6 @@ func (o *overdue) look(f *flight, now time.Duration) (verdict, time.Duration) {
 	// If nothing has overtaken the request, everything is slow, and a new connection would be too.
 	case f.changes != o.changes && o.respondedTo >= overdueAt && !staysHome:
 		return leaveOldLeader, lookInterval
-	}
-	return inquire, lookInterval
-}
-
-func (o *overdue) lookAtDial(f *flight, age time.Duration) (verdict, time.Duration) {
-	// The home node responds first even if it is cut off, and other nodes are far away.
-	if o.hasRegion {
-		return stay, never
-	}
-	if left := max(o.dialLimit(f.peer.Address), f.minDial) - age; left > 0 {
-		return stay, left
-	}
-	if o.respondedTo > f.since && !o.leads(f.peer) {
-		o.minDial = max(o.minDial, age*5/2)
-		return leaveSlowDial, lookInterval
 	}
 	return inquire, lookInterval
 }
@@ -293,7 +259,7 @@ func (o *overdue) questions(f *flight, endpoints []Address, now time.Duration) (
 	pause := min(max((now-f.since)/6, questionPauseMin), questionPauseMax)
 	others := o.others(f.peer, endpoints)
 	// A young wait is usually for a held record, so it does not probe its node.
-	if f.isSent && f.kind == repeatable && !slices.Contains(others, f.peer) && o.startProbe(f.peer, pause, now) {
+	if f.kind == repeatable && !slices.Contains(others, f.peer) && o.startProbe(f.peer, pause, now) {
 		peers = append(peers, f.peer)
 	}
 	if now-o.askedAt >= pause {

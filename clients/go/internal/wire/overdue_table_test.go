@@ -92,7 +92,7 @@ func (p *player) lookAtOne(id string, f *flight) {
 			}
 		}
 	default:
-		if v != leaveSlowDial && p.drops() {
+		if p.drops() {
 			p.allDrops++
 		}
 		p.left[id] = true
@@ -103,18 +103,15 @@ func (p *player) lookAtOne(id string, f *flight) {
 func (p *player) play(t *testing.T, s step) {
 	on, sentAt := &link{peer: peer{Address: nodeOf(s.Node)}}, p.zero+s.Sent*ms
 	switch s.Do {
-	case "send", "dial":
+	case "send":
 		kind := repeatable
 		if s.Wait {
 			kind = waiting
 		}
-		f := p.begin(kind, on.peer.Address, p.now)
 		if !s.Old {
 			on.changes = p.changes
 		}
-		if s.Do == "send" {
-			p.sent(&f, on, p.now)
-		}
+		f := p.sent(kind, on, p.now)
 		p.pending[s.ID], p.order, p.questionsAt[s.ID] = &f, append(p.order, s.ID), p.asks
 		p.lookAt = min(p.lookAt, p.now+overdueMin)
 	case "answer":

@@ -31,7 +31,7 @@ type scene struct {
 
 // ledBy returns the scene of a client that has heard of this leader.
 func ledBy(leader string) *scene {
-	s := &scene{newOverdue(false), time.Hour, []Address{nodeA, nodeB, nodeC}}
+	s := &scene{newOverdue(), time.Hour, []Address{nodeA, nodeB, nodeC}}
 	s.hear(peerA, leader)
 	return s
 }
@@ -44,12 +44,9 @@ func (s *scene) hear(from peer, leader string) string {
 }
 
 func (s *scene) send(kind flightKind, to peer) *flight {
-	f := &flight{kind: kind}
-	s.sent(f, &link{to, s.changes}, s.now)
-	return f
+	f := s.sent(kind, &link{to, s.changes}, s.now)
+	return &f
 }
-
-func (s *scene) dial(to peer) *flight { return &flight{peer: to, since: s.now} }
 
 func (s *scene) verdict(f *flight) verdict {
 	v, _ := s.look(f, s.now)
@@ -94,14 +91,6 @@ func TestASingleAddressIsAskedItself(t *testing.T) {
 	s.endpoints = []Address{nodeA}
 	f := s.send(repeatable, peerA)
 	equal(t, s.pass(250*ms).ask(f), []peer{peerA})
-}
-
-func TestAClientWithARegionLeavesNoSlowDial(t *testing.T) {
-	s := ledBy("b:1")
-	s.hasRegion = true
-	f := s.dial(peerA)
-	s.pass(900*ms).hear(peerB, "b:1")
-	equal(t, s.verdict(f), stay)
 }
 
 func TestALeaderIsRecognizedByTheIPAddressOfItsName(t *testing.T) {
