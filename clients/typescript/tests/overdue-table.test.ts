@@ -72,8 +72,9 @@ class Player {
 
   #request(step: Step, kind: Kind, since: number): Progress {
     const peer = { address: `http://${String(step.node)}:1`, ip: "" };
-    const [isSent, idleMs] = [step.do !== "dial", step.old ? step.at + 500 : 0];
-    return { ...peer, kind, isSent, since, idleMs, minDialMs: this.#rules.minDialMs() };
+    const isSent = step.do !== "dial";
+    const idleMs = step.do === "connect" ? Infinity : step.old ? step.at + 500 : 0;
+    return { ...peer, kind, isSent, since, idleMs };
   }
 
   #look(now: number): void {

@@ -36,19 +36,17 @@ class Scene {
     return this.answer(this.send(from, "probe"), leader);
   }
 
+  /** The response to a dial that begins now. */
+  connect(to: Peer): void {
+    this.answer({ ...this.send(to, "probe"), idleMs: Infinity });
+  }
+
   answer(request: Progress, leader?: string): string | undefined {
     return this.rules.responded(request, leader, this.now);
   }
 
   send(to: Peer, kind: Kind = "repeatable"): Progress {
-    return {
-      ...to,
-      kind,
-      isSent: true,
-      since: this.now,
-      idleMs: 0,
-      minDialMs: this.rules.minDialMs(),
-    };
+    return { ...to, kind, isSent: true, since: this.now, idleMs: 0 };
   }
 
   dial(to: Peer): Progress {
@@ -135,7 +133,7 @@ test("a slow dial that is left does not delay the other requests to its address"
   const request = scene.probed();
   const dials = Array.from({ length: 8 }, () => scene.pass(20).dial(A));
   for (const dial of dials) {
-    scene.pass(dial.since + 250 - scene.now).hear(B, "b:1");
+    scene.pass(dial.since + 250 - scene.now).connect(B);
     assert.equal(scene.verdict(dial), "slow_dial");
   }
   // The probe is 410 ms old.
@@ -145,7 +143,7 @@ test("a slow dial that is left does not delay the other requests to its address"
 test("a dial is not left with a region", () => {
   const scene = new Scene("b:1", true);
   const dial = scene.dial(A);
-  scene.pass(900).hear(B);
+  scene.pass(900).connect(B);
   assert.equal(scene.verdict(dial), "stay");
 });
 

@@ -297,6 +297,21 @@ test("behind a load balancer, no resend takes a connection to the frozen leader"
   assert.deepEqual(commands.map(leadsToFrozen), [false, false, false]);
 });
 
+test("a slow dial to the leader loses to a new connection, not to an idle one", async (context) => {
+  const used = new Set<Socket>();
+  const silent = `127.0.0.1:${String(await listen(context, () => undefined))}`;
+  const port = await listen(context, (request, response) => {
+    used.add(request.socket);
+    response.setHeader("x-tenure-leader", silent);
+    response.end(JSON.stringify({ cluster_id: "c", ...ACQUIRED }));
+  });
+  const [other, options] = [`127.0.0.1:${String(port)}`, { ...PATIENT, followLeader: false }];
+  // All clients share their idle connections.
+  await new Client(other, options).acquire("s", "k");
+  await new Client([silent, other], options).acquire("s", "k");
+  assert.ok(used.size > 1);
+});
+
 test("only a connection with acquires is reset", async (context) => {
   const commands: Socket[] = [];
   const listener = serving((socket) => commands.includes(socket), commands);

@@ -121,12 +121,12 @@ export class Http {
   }
 
   /** A question while a response is overdue. Another cluster's leader must not count as a change. */
-  async #ask({ address, ip }: Peer): Promise<void> {
-    if (this.knows(address)) {
+  async #ask({ address, ip }: Peer, mustDial: boolean): Promise<void> {
+    if (this.knows(address) && !mustDial) {
       await this.#get(address, "/livez", 2 * this.#settings.dialTimeoutMs, { ip });
       return;
     }
-    const obstacle = await this.#greet(new Watch(this.#monitor, address, "probe"), ip);
+    const obstacle = await this.#greet(new Watch(this.#monitor, address, "probe", mustDial), ip);
     if (obstacle?.kind === "failed" && obstacle.isNoHttp && this.#route.mayBeRpc(address)) {
       await this.#introduce(address);
     }

@@ -22,7 +22,7 @@ export interface MonitorSettings {
   readonly hasRegion: boolean;
   readonly dialTimeoutMs: number;
   /** Sends a request that needs no leader, and reports its response to the monitor. */
-  ask(peer: Peer): Promise<unknown>;
+  ask(peer: Peer, mustDial: boolean): Promise<unknown>;
   dropIdle(address: Address, minIdleMs: number): void;
 }
 
@@ -35,7 +35,6 @@ export class Watch implements Observer, Progress {
   /** When its dial timeout has begun. A lookup may queue in the thread pool, and does not count. */
   dialledAt: number;
   idleMs = Infinity;
-  readonly minDialMs: number;
   /** How long the setup of its connection has taken, if the transport tells. */
   setupMs = 0;
   /** Its place among the monitor's requests, or -1. */
@@ -48,9 +47,9 @@ export class Watch implements Observer, Progress {
     private readonly monitor: Monitor,
     readonly address: Address,
     readonly kind: Kind,
+    readonly mustDial = false,
   ) {
     this.since = this.dialledAt = monitor.now();
-    this.minDialMs = monitor.rules.minDialMs();
   }
 
   dialling(): "greet" | "send" {
@@ -168,7 +167,7 @@ export class Monitor {
       if (verdict === "inquire") {
         for (const peer of rules.questions(watch, endpoints, now)) {
           const asked = rules.asked.bind(rules, peer);
-          settings.ask(peer).then(asked, asked);
+          settings.ask(peer, isDial(watch)).then(asked, asked);
         }
       } else if (verdict !== "stay") {
         this.remove(watch);

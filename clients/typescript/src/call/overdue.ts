@@ -24,8 +24,6 @@ const PARKED_MS = 800;
 const RETURN_MS = 5000;
 /** How long after an incident or a leader change a load balancer may still choose a frozen node. */
 const DISTRUST_MS = 60_000;
-/** After a dial was aborted, the next dials get this multiple of its age. */
-const DIAL_GROWTH = 2.5;
 /** How long the home node gets to hand a request back after a leader change. */
 const HOME_STAY_MS = 1000;
 /** The time between two looks at an overdue request or a dial. */
@@ -58,8 +56,6 @@ export interface Progress extends Peer {
   readonly since: number;
   /** For how long its connection had been idle at the send. Infinity if it has never responded. */
   readonly idleMs: number;
-  /** {@link Overdue.minDialMs} at the start, so that concurrent dials do not prolong each other. */
-  readonly minDialMs: number;
 }
 
 /** After "inquire", the request stays, and questions may be due. */
@@ -82,6 +78,8 @@ export class Overdue {
   responder: Address = "";
   /** When that request was sent. */
   #respondedTo = -Infinity;
+  /** When the latest dial that has succeeded began. */
+  #dialledAt = -Infinity;
   #lastTookMs = 0;
   #leader = "";
   #previous = "";
@@ -94,7 +92,6 @@ export class Overdue {
   #incidentAt = -Infinity;
   #askedAt = -Infinity;
   #turn = 0;
-  #minDialMs = OVERDUE_MIN_MS;
   readonly #setupMs = new Map<Address, number>();
   readonly #ips = new Map<Address, readonly string[]>();
   readonly #suspects = new Map<string, Suspect>();
@@ -105,12 +102,6 @@ export class Overdue {
   /** Notes how long the setup of a connection has taken, including its first response. */
   connected(address: Address, tookMs: number): void {
     this.#setupMs.set(address, tookMs);
-    this.#minDialMs = clamp(2 * tookMs, OVERDUE_MIN_MS, this.#minDialMs);
-  }
-
-  /** The minimum time for a dial that starts now. It grows while dials are aborted. */
-  minDialMs(): number {
-    return this.#minDialMs;
   }
 
   /** Notes any response of the cluster. If the leader has changed, returns the previous one. */
@@ -122,6 +113,8 @@ export class Overdue {
     }
     if (kind === "repeatable") {
       this.#lastTookMs = now - since;
+    } else if (kind === "probe" && request.idleMs === Infinity) {
+      this.#dialledAt = Math.max(this.#dialledAt, since);
     }
     if (since >= this.#respondedTo) {
       this.responder = address;
@@ -180,7 +173,8 @@ export class Overdue {
   look(request: Progress, now: number): [Verdict, number] {
     const { kind, since } = request;
     if (isDial(request)) {
-      return this.#lookAtDial(request, now);
+      // A dial takes several turns of the event loop, and only a look notices a stall between them.
+      return [this.#lookAtDial(request, now), LOOK_MS];
     }
     if (kind === "waiting" && (this.#suspects.get(keyOf(request))?.silentAt ?? -1) > since) {
       return ["silent", LOOK_MS];
@@ -247,25 +241,19 @@ export class Overdue {
     return this.#leader === nameOf(host) || this.#leader === nameOf(ip);
   }
 
-  #lookAtDial(request: Progress, now: number): [Verdict, number] {
+  /** The questions of a slow dial are further dials beside it, and the first to succeed wins. */
+  #lookAtDial(request: Progress, now: number): Verdict {
+    const headStartMs = Math.max(OVERDUE_MIN_MS, this.#twoSetupsMs(request));
     // The home node responds first even if it is cut off, and other nodes are far away.
-    if (this.hasRegion) {
-      return ["stay", LOOK_MS];
-    }
-    const ageMs = now - request.since;
-    const leftMs = Math.max(request.minDialMs, this.#twoSetupsMs(request)) - ageMs;
-    if (leftMs > 0) {
-      // A dial takes several turns of the event loop, and only a look notices a stall between them.
-      return ["stay", Math.min(leftMs, LOOK_MS)];
+    if (this.hasRegion || now - request.since < headStartMs) {
+      return "stay";
     }
     this.demote(request, now);
-    if (this.#respondedTo <= request.since || this.leads(request)) {
-      return ["inquire", LOOK_MS];
+    if (this.#dialledAt <= request.since) {
+      return "inquire";
     }
-    // If all dials have become slower, one must get to finish.
-    this.#minDialMs = Math.max(DIAL_GROWTH * ageMs, this.#minDialMs);
     this.#incidentAt = now;
-    return ["slow_dial", LOOK_MS];
+    return "slow_dial";
   }
 
   /** Whether the request is older than the last leader change, or its connection may be. */

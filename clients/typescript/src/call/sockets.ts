@@ -68,7 +68,7 @@ export function overSockets(currentCa: () => string | undefined): Transport {
   const send: Transport = (address, request, credential, observer) => {
     const ca = currentCa();
     const idle = idleOf(address, ca);
-    const ready = take(idle, request.ip);
+    const ready = observer.mustDial === true ? undefined : take(idle, request.ip);
     if (ready !== undefined) {
       return ready.send(request, credential, observer);
     }

@@ -45,6 +45,8 @@ export interface Chooser {
 
 /** Follows a request through a transport that opens its own connections. */
 export interface Observer extends Chooser {
+  /** Whether the request runs beside a slow dial, and so must not take an idle connection. */
+  readonly mustDial?: boolean;
   /** The request needs a new connection. After "greet", that must first respond to a probe. */
   dialling(): "greet" | "send";
   /**
