@@ -87,6 +87,8 @@ class World:
             peer = self.dial(send)
             assert peer.target is not None
             if self.silent.isdisjoint({send.address.authority, peer.target.socket_address}):
+                if send.must_dial:
+                    self.rules.connected(peer, self._response())
                 self.rules.answered(send, peer, self.now, self._response())
                 question.send(self._response())
 

@@ -118,3 +118,26 @@ def test_if_every_dial_is_slow_one_gets_to_finish(gateways: dict[str, Gateway], 
 
     first = next(iter(gateways.values()))
     asyncio.run(run())
+
+
+@KINDS
+def test_a_slow_dial_to_the_leader_loses_to_another_dial(
+    gateways: dict[str, Gateway], kind: Any
+) -> None:
+    def are_probed() -> bool:
+        return all(("/livez", None) in gateway.seen for gateway in gateways.values())
+
+    async def run(silent: str) -> None:
+        client = kind(
+            [silent, *gateways], follow_leader=False, dial_timeout=3600, send_timeout=3600
+        )
+        # Questions on these idle connections would show nothing about a dial.
+        for endpoint, gateway in gateways.items():
+            gateway.headers["X-Tenure-Leader"] = silent
+            client._cluster.liveness.look(parse(endpoint))
+        await asyncio.to_thread(wait_for, are_probed, "the probes")
+        assert isinstance(await call(client, "acquire", "s", "k"), Acquired)
+        await call(client, "aclose" if kind is AsyncClient else "close")
+
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        asyncio.run(run(f"127.0.0.1:{silent.getsockname()[1]}"))

@@ -21,8 +21,6 @@ OVERDUE_MIN, OVERDUE_MAX = 0.25, 1.0
 """The limits of the seconds after which a response is overdue."""
 SLOW_DIAL = 0.25
 """The minimum seconds after which a dial is slow."""
-DIAL_GROWTH = 2.5
-"""After a dial was aborted, the next dials get this multiple of its age."""
 GAP_MIN, GAP_MAX = 0.05, 1.0
 """The limits of the seconds between two questions. The gap grows with the age of the request."""
 SILENCE = 0.4
@@ -66,8 +64,6 @@ class Peer:
     target: Target | None = None
     dialled_at = math.inf
     """When its dial began, and afterwards when it last responded."""
-    slow_after = 0.0
-    """The seconds after which its dial is slow, by what was known when the dial began."""
 
 
 class Overdue:
@@ -90,9 +86,8 @@ class Overdue:
         """When the newest request that has a response was sent."""
         self._turn = 0
         self._targets: dict[Address, dict[object, Target]] = {}
-        self._setups: dict[Address, float] = {}
-        self._min_dial = 0.0
-        """The seconds that every dial gets, because earlier ones were aborted."""
+        self._dialled_since = -math.inf
+        """When the newest dial that has succeeded began."""
 
     # What the connections report.
 
@@ -107,7 +102,6 @@ class Overdue:
     def dialling(self, peer: Peer, address: Address, socket_address: object) -> None:
         """Notes the start of a dial. If the peer has a target already, that one has failed."""
         peer.dialled_at = clock.monotonic()
-        peer.slow_after = max(self._min_dial, 2 * self._setups.get(address, 0.0))
         if peer.target is not None:
             peer.target.overdue_at = peer.dialled_at
         known = self._targets.setdefault(address, {})
@@ -117,8 +111,7 @@ class Overdue:
         """Notes the first response on a connection, which has shown the right cluster."""
         assert peer.target is not None
         peer.target.setup = clock.monotonic() - peer.dialled_at
-        self._setups[peer.target.address] = peer.target.setup
-        self._min_dial = min(self._min_dial, 2 * peer.target.setup)
+        self._dialled_since = max(self._dialled_since, peer.dialled_at)
         self._heard(peer.target, peer.dialled_at, response)
         # Its own response may have reported a new leader, which must not make it outdated.
         peer.dialled_at = clock.monotonic()
@@ -160,28 +153,28 @@ class Overdue:
         """Whether an idle connection to the address of a send may carry it."""
         if send.kind is not Kind.QUESTION or (target := peer.target) is None:
             return True
+        if send.must_dial:
+            return False
         if send.socket_address is not None:
             return send.socket_address == target.socket_address
         return target.overdue_at == -math.inf or not self._has_alternative(target)
 
     def look_at_dial(self, send: Send, peer: Peer) -> float | NoAnswer:
-        """Decides about a dial that has not got its first response yet."""
-        now, address = clock.monotonic(), send.address
+        """A slow dial goes on beside the dials of questions, and the first to succeed wins."""
+        now = clock.monotonic()
         age = now - peer.dialled_at
         if peer.target is None:
             return GAP_MIN
-        usual = min(peer.slow_after, self._cluster.dial_timeout - GAP_MIN)
+        usual = min(2 * peer.target.setup, self._cluster.dial_timeout - GAP_MIN)
         if age < (slow := max(self.dial_after, usual)):
             return slow - age
         peer.target.overdue_at = now
         # With a region, the fastest node to connect may be one that is cut off from the leader.
         if send.kind in _CHECKS or self._cluster.route.home.region:
             return math.inf
-        if self._answered_since > peer.dialled_at and not self._leads(address):
-            # If all dials have become slower, one must get to finish.
-            self._min_dial = max(self._min_dial, DIAL_GROWTH * age)
+        if self._dialled_since > peer.dialled_at:
             return _SLOW
-        return self._ask(peer.target, age, probes=False)
+        return self._ask(peer.target, age, probes=False, dials=True)
 
     def look(self, send: Send, peer: Peer, began: float) -> float | NoAnswer:
         """Decides about a request that was sent at the time ``began``, and has no response."""
@@ -232,22 +225,24 @@ class Overdue:
         has_rival = self._answered_since > target.probed_at + _allowance(target)
         return has_rival and self._is_probed(target)
 
-    def _ask(self, suspect: Target, age: float, *, probes: bool) -> float:
+    def _ask(self, suspect: Target, age: float, *, probes: bool, dials: bool = False) -> float:
         """Asks another node for the leader, if a question is due."""
         gap, now = min(GAP_MAX, max(GAP_MIN, age / 6)), clock.monotonic()
         start = self._cluster.liveness.start
         if start is not None and now >= self._asked_at + gap:
             self._asked_at, self._turn = now, self._turn + 1
-            others = self._cluster.route.other_than(suspect.address)
             # A single address may lead to another node each time.
-            start(self._question(others[self._turn % len(others)] if others else suspect.address))
+            others = self._cluster.route.other_than(suspect.address) or [suspect.address]
+            start(self._question(others[self._turn % len(others)], dials))
             if probes and self._has_others(suspect) and not self._is_probed(suspect):
                 start(self._probe(suspect))
         return gap / 3
 
-    def _question(self, address: Address) -> Call[None]:
+    def _question(self, address: Address, must_dial: bool) -> Call[None]:
         budget = self._cluster.dial_timeout
-        event = yield Send(Kind.QUESTION, address, "GET", "/livez", None, budget)
+        send = Send(Kind.QUESTION, address, "GET", "/livez", None, budget)
+        send.must_dial = must_dial
+        event = yield send
         if isinstance(event, NoAnswer) and event.is_no_http:
             yield from move_on(address, event, self._cluster.route, clock.monotonic() + budget)
 

@@ -82,6 +82,8 @@ class Send:
     is_over = False
     is_repeatable = False
     """Whether its call sends it again if it is given up while its response is overdue."""
+    must_dial = False
+    """Whether it runs beside a slow dial, and so must not take an idle connection."""
     socket_address: object = None
     """The only IP address and port that it may go to, if its host has several."""
     hang_up: Callable[[], object] | None = None
