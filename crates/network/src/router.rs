@@ -127,6 +127,13 @@ impl Router {
         self.other_leader().is_some() && self.named_leader().is_none()
     }
 
+    /// Whether an outcome is unknown because the request has reached its deadline, or the leader has
+    /// been silent for too long. A retry at this node would probably fail too, unlike one after a
+    /// change of the leader.
+    pub(crate) fn is_timeout(&self, refusal: &Refusal, deadline: Instant) -> bool {
+        *refusal == Refusal::OutcomeUnknown && (Instant::now() >= deadline || self.is_cut_off())
+    }
+
     /// Admits a request and answers it.
     pub(crate) async fn ask(
         self: &Arc<Self>,

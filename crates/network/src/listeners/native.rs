@@ -35,7 +35,7 @@ use crate::listeners::native::intake::Received;
 use crate::listeners::native::outbox::Outbox;
 use crate::listeners::native::pending::{Pending, PendingRequest, Resources};
 use crate::observe::names::command_name;
-use crate::request::admitted::{Admitted, Deadlines, is_timeout};
+use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::{MemoryReservation, Priority, Reservations, overloaded};
 use crate::request::offer_recipient::{MaybeOfferRecipient, OfferRecipient, may_be_offered};
 use crate::request::operation::{Completes, Operation, is_complete, only_acquires};
@@ -525,7 +525,7 @@ impl Client {
 
     /// An unknown outcome has a cause only if the request has timed out at this node.
     fn mark(&self, refusal: &Refusal, deadline: Option<Instant>) -> Vec<Detail> {
-        let timed_out = deadline.is_some_and(|deadline| is_timeout(refusal, deadline));
+        let timed_out = deadline.is_some_and(|deadline| self.router.is_timeout(refusal, deadline));
         let cause = || self.router.no_leader_cause().unwrap_or(Cause::Unreachable);
         Vec::from_iter(timed_out.then(cause).map(Detail::Cause))
     }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::Refusal;
 use tenure_api::extension::{Detail, Extension};
 use tenure_api::frame::Ask;
 use tokio::time::Instant;
@@ -49,12 +48,6 @@ pub(crate) struct Deadlines {
     pub(crate) wait: Option<Instant>,
     /// The latest moment for any answer.
     pub(crate) answer: Instant,
-}
-
-/// Whether an outcome is unknown because the request has reached its deadline. A retry at this node
-/// would probably take as long, unlike one after a change of the leader.
-pub(crate) fn is_timeout(refusal: &Refusal, deadline: Instant) -> bool {
-    *refusal == Refusal::OutcomeUnknown && Instant::now() >= deadline
 }
 
 impl Deadlines {

@@ -2,7 +2,8 @@
 //!
 //! This node answers listings, stale reads and the duplicates that it knows. The leader decides the
 //! rest. If that is another node, the request is forwarded once. If there is no leader, it is held
-//! until there is one, or until its deadline.
+//! until there is one, or until its deadline. At a node that is cut off, a wait gets no more time than
+//! another request, because its client could be served in another region.
 
 use std::time::Duration;
 
@@ -103,7 +104,8 @@ impl Router {
                 Err(Undecided::Unknown) if !is_write(ask) => {}
                 Err(undecided) => return Err(undecided.refusal()),
             }
-            if !pause(&mut roles, deadlines.answer).await {
+            let is_late = admitted.stopwatch.arrived.elapsed() >= self.request_timeout;
+            if (is_late && self.is_cut_off()) || !pause(&mut roles, deadlines.answer).await {
                 return Err(Refusal::NoLeader);
             }
         }
@@ -143,7 +145,18 @@ impl Router {
             never = self.board.stalls.watch_request(deadlines.wait) => match never {},
             // In one region, a request without a wait ends soon: its client asks another node.
             () = self.replaced(leader), if ends_early || deadlines.wait.is_some() => Err(Undecided::Unknown),
+            () = self.until_cut_off(), if self.spans_regions && deadlines.wait.is_some() => Err(Undecided::Unknown),
             () = self.stopping.cancelled(), if deadlines.wait.is_some() => Err(Undecided::Unknown),
+        }
+    }
+
+    /// Checks once per request timeout, because thousands of waits may do so.
+    async fn until_cut_off(&self) {
+        loop {
+            sleep(self.request_timeout).await;
+            if self.is_cut_off() {
+                return;
+            }
         }
     }
 

@@ -170,6 +170,31 @@ async fn only_a_nodes_own_timeout_marks_an_unknown_outcome_and_closes_the_connec
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_wait_ends_like_another_request_only_at_a_member_that_is_cut_off() {
+    let cluster = far(wan(), |_| {}).await;
+    cluster.post(1, "/v1/acquire", r#"{"scope":"s","key":"k","lease_ms":600000}"#).await;
+    let waits = async |path, field| {
+        let (began, body) =
+            (Instant::now(), format!(r#"{{"scope":"s","key":"k","{field}":20000}}"#));
+        (cluster.post(3, path, &body).await, began.elapsed())
+    };
+    let (response, took) = waits("/v1/acquire", "wait_ms").await;
+    assert!(response.contains("in_progress") && took >= ms(20_000), "{response} after {took:?}");
+
+    cluster.set_cut(1, 3, true);
+    let (response, took) = waits("/v1/acquire", "wait_ms").await;
+    assert!(response.contains("x-tenure-timed-out: true"), "{response}");
+    assert!(took < ms(3500), "{took:?}");
+    // The connection to the leader is closed by then, and new ones fail.
+    sleep(ms(20_000)).await;
+    for (path, field) in [("/v1/acquire", "wait_ms"), ("/v1/wait", "timeout_ms")] {
+        let (response, took) = waits(path, field).await;
+        assert!(response.contains("connection: close"), "{response}");
+        assert!((ms(3000)..ms(5000)).contains(&took), "{path} after {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_without_a_majority_closes_the_connection_of_a_failed_request() {
     let cluster = far(wan(), |_| {}).await;
     set_silent(&cluster, 1, true);

@@ -46,7 +46,7 @@ use crate::listeners::app::App;
 use crate::listeners::http::answers::{plain, send, send_held};
 use crate::listeners::http::hangup::Incoming;
 use crate::observe::exposition::Format;
-use crate::request::admitted::{Admitted, is_timeout};
+use crate::request::admitted::Admitted;
 use crate::request::budget::{GrowingReservation, Priority, Reservations};
 use crate::request::operation::{Completes, Rules};
 use crate::request::origin::Origin;
@@ -304,7 +304,7 @@ fn respond(
     let (deadline, answered) = (admitted.deadlines.answer, app.router.run(admitted));
     async move {
         let mut answered = match answered.await {
-            Err(refusal) if is_timeout(&refusal, deadline) => {
+            Err(refusal) if app.router.is_timeout(&refusal, deadline) => {
                 let unknown = Response::refused(&refusal).into();
                 return Ok(EncodedResponse { is_timeout: true, ..unknown });
             }
