@@ -156,7 +156,7 @@ func (c *Config) settings() (s wire.Settings, err error) {
 	s.TLS = c.TLS.Clone()
 	endpoints := input.List(cmp.Or(strings.Join(c.Endpoints, ","), c.getenv("TENURE_ENDPOINTS")))
 	if len(endpoints) == 0 {
-		return s, invalid("Endpoints", "give some, or set TENURE_ENDPOINTS")
+		return s, invalid("Endpoints", "pass an address, or set TENURE_ENDPOINTS")
 	}
 	for _, endpoint := range endpoints {
 		scheme, hostPort, err := input.Address(endpoint)

@@ -357,17 +357,17 @@ func TestACredentialGoesOnlyToANodeThatIsTrusted(t *testing.T) {
 func TestABadConfigIsRefusedWithTheCause(t *testing.T) {
 	some := []string{"a:1"}
 	for words, config := range map[string]tenure.Config{
-		"give some, or set TENURE_ENDPOINTS": {Endpoints: []string{" , "}},
-		`"a" has no port`:                    {Endpoints: []string{"b:1 a"}},
-		`"a:1" has a user name`:              {Endpoints: []string{"http://me:secret@a:1"}},
-		"not sent over http://":              {Endpoints: []string{"http://a:1"}, Credential: "tnr_a_secret"},
-		"of the form tnr_ID_SECRET":          {Endpoints: some, Credential: "secret"},
-		"must be the path of a file":         {Endpoints: some, CredentialFile: "tnr_a_secret"},
-		"go.mod: must be one line":           {Endpoints: some, CredentialFile: "go.mod"},
-		"go.mod is not a PEM":                {Endpoints: some, CA: "go.mod"},
-		"certificate 1 of the text is dama":  {Endpoints: some, CA: "-----BEGIN CERTIFICATE-----\nQQ==\n-----END CERTIFICATE-----"},
-		"Region: must be":                    {Endpoints: some, Region: "EU"},
-		"Timeout: must be at least 1ms":      {Endpoints: some, Timeout: 10},
+		"pass an address, or set TENURE_ENDPOINTS": {Endpoints: []string{" , "}},
+		`"a" has no port`:                          {Endpoints: []string{"b:1 a"}},
+		`"a:1" has a user name`:                    {Endpoints: []string{"http://me:secret@a:1"}},
+		"not sent over http://":                    {Endpoints: []string{"http://a:1"}, Credential: "tnr_a_secret"},
+		"of the form tnr_ID_SECRET":                {Endpoints: some, Credential: "secret"},
+		"must be the path of a file":               {Endpoints: some, CredentialFile: "tnr_a_secret"},
+		"go.mod: must be one line":                 {Endpoints: some, CredentialFile: "go.mod"},
+		"go.mod is not a PEM":                      {Endpoints: some, CA: "go.mod"},
+		"certificate 1 of the text is dama":        {Endpoints: some, CA: "-----BEGIN CERTIFICATE-----\nQQ==\n-----END CERTIFICATE-----"},
+		"Region: must be":                          {Endpoints: some, Region: "EU"},
+		"Timeout: must be at least 1ms":            {Endpoints: some, Timeout: 10},
 	} {
 		_, err := tenure.NewClient(config)
 		is(t, err, tenure.ErrInvalidArgument)

@@ -147,7 +147,7 @@ export function openCluster(
 ): Cluster {
   const given = endpoints?.length ? endpoints : variable("TENURE_ENDPOINTS");
   if (given === undefined) {
-    throw new InvalidArgument("give some, or set TENURE_ENDPOINTS", "endpoints");
+    throw new InvalidArgument("pass an address, or set TENURE_ENDPOINTS", "endpoints");
   }
   const found = findSecrets(options);
   const { ca, credential } = found;

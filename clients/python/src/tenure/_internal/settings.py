@@ -80,7 +80,7 @@ class Settings:
     ) -> None:
         endpoints = endpoints or inputs.variable("TENURE_ENDPOINTS")
         if not endpoints:
-            raise InvalidArgument("give some, or set TENURE_ENDPOINTS", "endpoints")
+            raise InvalidArgument("pass an address, or set TENURE_ENDPOINTS", "endpoints")
         secret, watched_credential = find_credential(credential, credential_file)
         ca = (inputs.variable("TENURE_CA") if ca is None else ca) or None
         is_secured = bool(tls or ca or secret)

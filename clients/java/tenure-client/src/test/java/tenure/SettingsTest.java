@@ -61,7 +61,7 @@ class SettingsTest {
         Files.writeString(folder.resolve("two"), CREDENTIAL + "\n" + CREDENTIAL).toString();
     String cut =
         Files.writeString(folder.resolve("cut"), "-----BEGIN CERTIFICATE-----\nQQ").toString();
-    refused(Map.of("TENURE_ENDPOINTS", " , "), "give some, or set TENURE_ENDPOINTS");
+    refused(Map.of("TENURE_ENDPOINTS", " , "), "pass an address, or set TENURE_ENDPOINTS");
     refused(Map.of("TENURE_REGION", "EU"), "region: must be 1 to 63 characters");
     refused(Map.of("TENURE_CREDENTIAL", "Bearer " + CREDENTIAL), "tnr_ID_SECRET");
     refused(Map.of("TENURE_CREDENTIAL_FILE", two), two + " must have one line");

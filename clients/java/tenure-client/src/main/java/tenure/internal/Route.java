@@ -53,7 +53,7 @@ final class Route {
   Route(Settings settings) {
     List<String> given = Text.list(String.join(",", settings.endpoints()));
     if (given.isEmpty()) {
-      throw new InvalidArgumentException("endpoints", "give some, or set TENURE_ENDPOINTS");
+      throw new InvalidArgumentException("endpoints", "pass an address, or set TENURE_ENDPOINTS");
     }
     tls = settings.tls() != null || settings.credential() != null;
     configured = given.stream().map(endpoint -> Address.parse(endpoint, tls)).toList();
