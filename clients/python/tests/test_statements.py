@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextvars
+
 import pytest
 from psycopg import sql
 
+from tenure._internal.receipts.open_transaction import Block, OpenTransaction
 from tenure._internal.receipts.statements import Effect, parse
 
 EXAMPLES: dict[Effect, list[object]] = {
@@ -73,3 +76,19 @@ def test_the_effect_of_a_statement(effect: Effect) -> None:
 )
 def test_the_effect_after_a_list_of_columns(columns: int, rest: str, effect: Effect) -> None:
     assert parse("SELECT " + '"t"."a", ' * columns + rest).effect is effect
+
+
+@pytest.mark.parametrize("is_request", [True, False])
+def test_statements_are_skipped_only_after_a_request_has_written(is_request: bool) -> None:
+    def play() -> None:
+        transaction, block, update = OpenTransaction(), Block(), "UPDATE t SET n = 1"
+        transaction.note(parse(update))
+        block.is_request = is_request
+        block.begin([])
+        assert not transaction.can_skip(update)
+        transaction.note(parse(update))
+        assert transaction.can_skip(update) == is_request
+        transaction.note(parse("SAVEPOINT a"))
+        assert not transaction.can_skip(update)
+
+    contextvars.Context().run(play)

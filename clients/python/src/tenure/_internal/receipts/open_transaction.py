@@ -117,14 +117,16 @@ class OpenTransaction:
             used.set((*(it for it in known if it.has_committed is None), self))
 
     def can_skip(self, sql: object) -> bool:
-        """Whether a statement need not be parsed and reported. After a write that no block
-        watches, further reads and writes tell nothing new."""
-        return (
-            self._layers[-1].has_writes
-            and not (self._is_mysql or self.is_shared or self.lock_blocks or running.get())
-            and type(sql) is str
-            and sql.startswith(DATA_VERBS)
-        )
+        """Whether a statement need not be parsed and reported. After a write, further reads and
+        writes tell nothing new, unless a block needs to know of them."""
+        layer = self._layers[-1]
+        if not layer.has_writes or self._is_mysql or self.is_shared or self.lock_blocks:
+            return False
+        for block in running.get():
+            # A request only needs to know that it has written.
+            if not (block.is_request and block in layer.blocks):
+                return False
+        return type(sql) is str and sql.startswith(DATA_VERBS)
 
     def check(self, statement: Statement, read_level: Callable[[], str]) -> None:
         """Raises for a statement that must not be sent. ``read_level`` asks the database."""
