@@ -86,7 +86,7 @@ class Player:
     def play(self, step: dict[str, Any]) -> None:
         do, sent = step["do"], step.get("sent", 0) / 1000
         leader = {"x_tenure_leader": f"{step['leader']}:1"} if step.get("leader") else {}
-        response = respond(200, {}, **leader)
+        response = respond(503 if step.get("fails") else 200, {}, **leader)
         if do in ("send", "dial"):
             kind = Kind.WAIT if step.get("wait") else Kind.ACQUIRE
             send, peer = self._open(step["node"], kind, -0.5 if step.get("old") else self.now)

@@ -15,6 +15,7 @@ interface Step {
   readonly leader?: string | null;
   readonly wait?: boolean;
   readonly old?: boolean;
+  readonly fails?: boolean;
   readonly verdict?: string;
   readonly questions?: [number, number];
   readonly drops?: number;
@@ -57,7 +58,9 @@ class Player {
       this.#questionsAt.set(step.id, this.#questions);
       this.#lookAt = Math.min(this.#lookAt, now + OVERDUE_MIN_MS);
     } else if (step.do === "answer") {
-      this.#rules.responded(this.#pending.get(step.id) ?? assert.fail(), undefined, now);
+      const request = this.#pending.get(step.id) ?? assert.fail();
+      this.#rules.served(request.address, step.fails ? 503 : 200);
+      this.#rules.responded(request, undefined, now);
       this.#pending.delete(step.id);
     } else if (step.do === "hear" || step.do === "connect") {
       const request = this.#request(step, "probe", sentAt);

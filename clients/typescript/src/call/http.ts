@@ -196,6 +196,7 @@ export class Http {
         }
         const event = answered(response);
         if (watch.kind !== "probe") {
+          this.#monitor.rules.served(address, event.status);
           this.#monitor.responded(watch, event.leader);
         }
         if (event.leader !== undefined) {

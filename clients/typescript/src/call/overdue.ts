@@ -96,12 +96,19 @@ export class Overdue {
   readonly #ips = new Map<Address, readonly string[]>();
   readonly #suspects = new Map<string, Suspect>();
   readonly #asking = new Map<string, number>();
+  /** The addresses whose last command failed. They may be cut off, so their dials cannot win. */
+  readonly #failing = new Set<Address>();
 
   constructor(private readonly hasRegion: boolean) {}
 
   /** Notes how long the setup of a connection has taken, including its first response. */
   connected(address: Address, tookMs: number): void {
     this.#setupMs.set(address, tookMs);
+  }
+
+  /** Notes the status of the response to a command. */
+  served(address: Address, status: number): void {
+    this.#failing[status >= 500 ? "add" : "delete"](address);
   }
 
   /** Notes any response of the cluster. If the leader has changed, returns the previous one. */
@@ -113,7 +120,7 @@ export class Overdue {
     }
     if (kind === "repeatable") {
       this.#lastTookMs = now - since;
-    } else if (kind === "probe" && request.idleMs === Infinity) {
+    } else if (kind === "probe" && request.idleMs === Infinity && !this.#failing.has(address)) {
       this.#dialledAt = Math.max(this.#dialledAt, since);
     }
     if (since >= this.#respondedTo) {

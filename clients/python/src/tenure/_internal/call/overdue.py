@@ -54,6 +54,8 @@ class Target:
         """When a dial last failed or was slow, or a response was last overdue."""
         self.probed_at = -math.inf
         self.is_silent = False
+        self.is_failing = False
+        """Whether its last command failed. It may be cut off, so its dials cannot win."""
         self.setup = 0.0
         """How many seconds its last connection took to open."""
 
@@ -111,7 +113,8 @@ class Overdue:
         """Notes the first response on a connection, which has shown the right cluster."""
         assert peer.target is not None
         peer.target.setup = clock.monotonic() - peer.dialled_at
-        self._dialled_since = max(self._dialled_since, peer.dialled_at)
+        if not peer.target.is_failing:
+            self._dialled_since = max(self._dialled_since, peer.dialled_at)
         self._heard(peer.target, peer.dialled_at, response)
         # Its own response may have reported a new leader, which must not make it outdated.
         peer.dialled_at = clock.monotonic()
@@ -119,6 +122,8 @@ class Overdue:
     def answered(self, send: Send, peer: Peer, began: float, response: Response) -> None:
         """Notes the response to a request that was sent at the time ``began``."""
         assert peer.target is not None
+        if send.kind not in _CHECKS:
+            peer.target.is_failing = response.status >= 500
         if send.is_repeatable and send.kind not in WAITS:
             expected = 1.5 * (clock.monotonic() - began)
             self.after = OVERDUE_MIN if expected < OVERDUE_MIN else min(expected, OVERDUE_MAX)
