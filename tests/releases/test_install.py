@@ -267,7 +267,7 @@ def installed_jars(tmp_path_factory):
 def test_java(run, tmp_path, artifacts, program, main, output):
     (tmp_path / "pom.xml").write_text(POM.format("".join(map(DEPENDENCY.format, artifacts))))
     (tmp_path / "Main.java").write_text(program)
-    plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1"
+    plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0"
     run(*MAVEN, f"{plugin}:copy-dependencies", "-DoutputDirectory=jars")
     for artifact in artifacts:
         with zipfile.ZipFile(tmp_path / f"jars/{artifact}-0-installed.jar") as content:
