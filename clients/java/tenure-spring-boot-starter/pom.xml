@@ -145,7 +145,7 @@
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
         <configuration>
-          <!-- It describes the settings for editors. Since Java 23, processors must be asked for. -->
+          <!-- It describes the settings for editors. javac runs no processor unless asked. -->
           <proc>full</proc>
         </configuration>
       </plugin>

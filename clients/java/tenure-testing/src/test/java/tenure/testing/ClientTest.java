@@ -36,8 +36,6 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
-import org.junit.jupiter.api.condition.EnabledForJreRange;
-import org.junit.jupiter.api.condition.JRE;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
@@ -458,10 +456,8 @@ class ClientTest {
   }
 
   @Test
-  @EnabledForJreRange(min = JRE.JAVA_21)
-  void thousandsOfVirtualThreadsHaveOneEffectForEachKey() throws Exception {
-    ExecutorService threads =
-        (ExecutorService) Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
+  void thousandsOfVirtualThreadsHaveOneEffectForEachKey() {
+    ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
     AtomicInteger effects = new AtomicInteger();
     Options patient = DEFAULTS.waitUpTo(Duration.ofMinutes(1));
     IntStream.range(0, 3000)
