@@ -66,13 +66,11 @@ public final class AsyncTenure {
           Lease lease = Claim.leaseOf(leased);
           return cluster.handOut(
               Perform.<T>async(lease, action, call)
-                  .thenCompose(
-                      value ->
-                          lease
-                              .save(codec, value, true)
-                              .thenApply(
-                                  payload ->
-                                      new Outcome<>(codec.forFirstCaller(value, payload), false))));
+                  .thenCompose(value ->
+                      lease
+                          .save(codec, value, true)
+                          .thenApply(payload ->
+                              new Outcome<>(codec.forFirstCaller(value, payload), false))));
         });
   }
 
@@ -181,9 +179,8 @@ public final class AsyncTenure {
           Lease lease = Claim.leaseOf(leased);
           return cluster.handOut(
               Perform.<T>async(lease, action, call)
-                  .thenCompose(
-                      value ->
-                          lease.finish(Cause.LEFT).thenApply(ended -> lease.unlessLost(value))));
+                  .thenCompose(value ->
+                      lease.finish(Cause.LEFT).thenApply(ended -> lease.unlessLost(value))));
         });
   }
 
@@ -400,21 +397,20 @@ public final class AsyncTenure {
       Supplier<Target> target,
       Options options,
       BiFunction<Attempt, Limits, CompletableFuture<T>> command) {
-    return Futures.attempt(
-        () -> {
-          cluster.checkOpen();
-          Attempt attempt = new Attempt(cluster, target.get(), options);
-          CompletableFuture<T> response = attempt.start(cluster.trace(), command);
-          return cluster.<T, T>deliver(
-              response,
-              () -> attempt.leave(response),
-              (outcome, call) -> {
-                if (!call.complete(outcome)) {
-                  attempt.leave(response);
-                }
-                return call;
-              });
-        });
+    return Futures.attempt(() -> {
+      cluster.checkOpen();
+      Attempt attempt = new Attempt(cluster, target.get(), options);
+      CompletableFuture<T> response = attempt.start(cluster.trace(), command);
+      return cluster.<T, T>deliver(
+          response,
+          () -> attempt.leave(response),
+          (outcome, call) -> {
+            if (!call.complete(outcome)) {
+              attempt.leave(response);
+            }
+            return call;
+          });
+    });
   }
 
   private <T> CompletableFuture<T> send(

@@ -110,13 +110,12 @@ final class Attempt {
     if (options.isResumable || options.attempt != null) {
       return response;
     }
-    return response.exceptionally(
-        failure -> {
-          Throwable error = Futures.unwrap(failure);
-          withdrawAfter(error);
-          throw new CompletionException(
-              error instanceof OutcomeUnknownException unknown ? unknown.withoutAttempt() : error);
-        });
+    return response.exceptionally(failure -> {
+      Throwable error = Futures.unwrap(failure);
+      withdrawAfter(error);
+      throw new CompletionException(
+          error instanceof OutcomeUnknownException unknown ? unknown.withoutAttempt() : error);
+    });
   }
 
   /** The caller will not see the response. A lease that is granted all the same is ended. */
@@ -183,19 +182,18 @@ final class Attempt {
     CompletableFuture<Void> first = send();
     cluster.pending.addCleanup(first, () -> first.cancel(false));
     cluster.pending.outlastCalls();
-    first.whenComplete(
-        (done, error) -> {
-          if (Futures.unwrap(error) instanceof RefusedException refusal) {
-            Cluster.LOG.log(
-                Level.WARNING,
-                "an attempt in "
-                    + target.names().get(0).scope()
-                    + " was not withdrawn: "
-                    + refusal.getMessage());
-          } else {
-            cluster.wire.threads().after(arrivesUntil - Time.now(), this::send);
-          }
-        });
+    first.whenComplete((done, error) -> {
+      if (Futures.unwrap(error) instanceof RefusedException refusal) {
+        Cluster.LOG.log(
+            Level.WARNING,
+            "an attempt in "
+                + target.names().get(0).scope()
+                + " was not withdrawn: "
+                + refusal.getMessage());
+      } else {
+        cluster.wire.threads().after(arrivesUntil - Time.now(), this::send);
+      }
+    });
   }
 
   /** In an outage it is retried until the lease would have expired. */
@@ -203,12 +201,11 @@ final class Attempt {
     long timeout = Math.max(cluster.timeout, Time.nanos(options.lease));
     return CompletableFuture.allOf(
         target.names().stream()
-            .map(
-                name ->
-                    cluster.commands.withdraw(
-                        name,
-                        this,
-                        new Limits(timeout, cluster.sendTimeout, 0, null, new Cancellation())))
+            .map(name ->
+                cluster.commands.withdraw(
+                    name,
+                    this,
+                    new Limits(timeout, cluster.sendTimeout, 0, null, new Cancellation())))
             .toArray(CompletableFuture<?>[]::new));
   }
 }

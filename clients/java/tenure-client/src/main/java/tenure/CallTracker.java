@@ -185,17 +185,16 @@ public final class CallTracker {
 
   /** Returns {@code call} itself, so that cancelling it still reaches the acquire. */
   <T> CompletableFuture<T> callAsync(CompletableFuture<T> call) {
-    call.whenComplete(
-        (value, error) -> {
-          if (error == null) {
-            succeeded();
-          } else if (lease != null && hasCallerLeft(error)) {
-            // The action continues without its caller.
-            endWithLease();
-          } else {
-            endWithError(error);
-          }
-        });
+    call.whenComplete((value, error) -> {
+      if (error == null) {
+        succeeded();
+      } else if (lease != null && hasCallerLeft(error)) {
+        // The action continues without its caller.
+        endWithLease();
+      } else {
+        endWithError(error);
+      }
+    });
     return call;
   }
 

@@ -35,11 +35,10 @@ final class CallbackPool implements Executor {
     // While the workers are blocked, their own queue must not grow without a bound.
     if (unstarted.get() < MAX_UNSTARTED) {
       unstarted.incrementAndGet();
-      workers.execute(
-          () -> {
-            unstarted.decrementAndGet();
-            drain();
-          });
+      workers.execute(() -> {
+        unstarted.decrementAndGet();
+        drain();
+      });
     }
     watch();
   }

@@ -30,21 +30,20 @@ final class Claim {
     this.trace = trace;
     attempt = new Attempt(cluster, Target.one(name), options);
     answer =
-        Futures.attempt(
-            () -> {
-              cluster.checkOpen();
-              if (options.lock == null) {
-                Placeholders.checkKey(name.key());
-              }
-              return attempt.start(
-                  trace,
-                  (same, limits) ->
-                      cluster
-                          .commands
-                          .acquire(same, limits, true)
-                          .exceptionally(this::failed)
-                          .thenCompose(this::answered));
-            });
+        Futures.attempt(() -> {
+          cluster.checkOpen();
+          if (options.lock == null) {
+            Placeholders.checkKey(name.key());
+          }
+          return attempt.start(
+              trace,
+              (same, limits) ->
+                  cluster
+                      .commands
+                      .acquire(same, limits, true)
+                      .exceptionally(this::failed)
+                      .thenCompose(this::answered));
+        });
   }
 
   /** The caller has left. */
@@ -59,16 +58,12 @@ final class Claim {
       return completedFuture(null);
     }
     return answer
-        .thenCompose(
-            leased ->
-                leased instanceof Lease lease
-                    ? lease.finish(Cause.NOT_BEGUN)
-                    : completedFuture(null))
-        .exceptionally(
-            error -> {
-              leave();
-              return null;
-            });
+        .thenCompose(leased ->
+            leased instanceof Lease lease ? lease.finish(Cause.NOT_BEGUN) : completedFuture(null))
+        .exceptionally(error -> {
+          leave();
+          return null;
+        });
   }
 
   boolean wasDenied() {
@@ -145,19 +140,17 @@ final class Claim {
         .commands
         .extend(
             Target.one(claimed.record()), grant.token(), options.lease, Options.defaults(), limits)
-        .exceptionally(
-            error -> {
-              Throwable cause = Futures.unwrap(error);
-              if (cause instanceof UnavailableException
-                  || cause instanceof OutcomeUnknownException) {
-                cause =
-                    new OutcomeUnknownException(
-                        "it was acquired, and no heartbeat has succeeded since",
-                        grant.attempt(),
-                        (TenureException) cause);
-              }
-              throw new CompletionException(cause);
-            })
+        .exceptionally(error -> {
+          Throwable cause = Futures.unwrap(error);
+          if (cause instanceof UnavailableException || cause instanceof OutcomeUnknownException) {
+            cause =
+                new OutcomeUnknownException(
+                    "it was acquired, and no heartbeat has succeeded since",
+                    grant.attempt(),
+                    (TenureException) cause);
+          }
+          throw new CompletionException(cause);
+        })
         .thenCompose(extended -> hold(claimed, extended.sentAt(), deadline));
   }
 }

@@ -155,14 +155,13 @@ final class Cluster {
   void dispatch(Runnable task) {
     AtomicReference<Thread> submitter = new AtomicReference<>(Thread.currentThread());
     try {
-      executor.execute(
-          () -> {
-            if (submitter.get() == Thread.currentThread()) {
-              pool.execute(task);
-            } else {
-              task.run();
-            }
-          });
+      executor.execute(() -> {
+        if (submitter.get() == Thread.currentThread()) {
+          pool.execute(task);
+        } else {
+          task.run();
+        }
+      });
     } catch (RejectedExecutionException refused) {
       pool.execute(task);
     } finally {
@@ -187,26 +186,23 @@ final class Cluster {
       BiFunction<R, CompletableFuture<T>, CompletableFuture<T>> use) {
     CompletableFuture<T> call = new CompletableFuture<>();
     AtomicBoolean isTaken = new AtomicBoolean();
-    call.whenComplete(
-        (value, error) -> {
-          if (!isTaken.getAndSet(true)) {
+    call.whenComplete((value, error) -> {
+      if (!isTaken.getAndSet(true)) {
+        leave.run();
+      }
+    });
+    response.whenComplete((granted, refusal) ->
+        dispatch(() -> {
+          if (isTaken.getAndSet(true)) {
+            return;
+          }
+          if (refusal == null) {
+            Futures.<T>attempt(() -> use.apply(granted, call))
+                .whenComplete((value, error) -> Futures.pass(call, value, error));
+          } else if (!Futures.pass(call, null, refusal)) {
             leave.run();
           }
-        });
-    response.whenComplete(
-        (granted, refusal) ->
-            dispatch(
-                () -> {
-                  if (isTaken.getAndSet(true)) {
-                    return;
-                  }
-                  if (refusal == null) {
-                    Futures.<T>attempt(() -> use.apply(granted, call))
-                        .whenComplete((value, error) -> Futures.pass(call, value, error));
-                  } else if (!Futures.pass(call, null, refusal)) {
-                    leave.run();
-                  }
-                }));
+        }));
     return call;
   }
 }

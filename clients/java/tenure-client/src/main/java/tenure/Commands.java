@@ -213,13 +213,12 @@ final class Commands {
           return new Call(target.kind(Call.Kind.ENDING), target.path("complete"), body);
         };
     // A payload that fails a local check says nothing about the cluster's health.
-    return Futures.attempt(
-        () -> {
-          Call checked = call.get();
-          return command(() -> checked, limits, body -> completed(target, body))
-              .thenApply(Timed::answer)
-              .whenComplete((completed, error) -> early.noteComplete(error != null));
-        });
+    return Futures.attempt(() -> {
+      Call checked = call.get();
+      return command(() -> checked, limits, body -> completed(target, body))
+          .thenApply(Timed::answer)
+          .whenComplete((completed, error) -> early.noteComplete(error != null));
+    });
   }
 
   private Completed completed(Target target, JsonNode body) {
@@ -256,10 +255,8 @@ final class Commands {
     ObjectNode attributes = to.putObject("attributes");
     payload
         .attributes()
-        .forEach(
-            (name, value) ->
-                attributes.put(
-                    Text.wellFormed("payload", name), Text.wellFormed("payload", value)));
+        .forEach((name, value) ->
+            attributes.put(Text.wellFormed("payload", name), Text.wellFormed("payload", value)));
   }
 
   CompletableFuture<Timed<Extended>> extend(
@@ -296,16 +293,15 @@ final class Commands {
           return Answers.at(body);
         };
     return command(call, limits, read)
-        .handle(
-            (done, error) -> {
-              if (error == null
-                  || (Futures.unwrap(error) instanceof OutcomeUnknownException unknown
-                      && unknown.getCause() instanceof LeaseLostException lost
-                      && !lost.reason().equals("completed"))) {
-                return null;
-              }
-              throw new CompletionException(Futures.unwrap(error));
-            });
+        .handle((done, error) -> {
+          if (error == null
+              || (Futures.unwrap(error) instanceof OutcomeUnknownException unknown
+                  && unknown.getCause() instanceof LeaseLostException lost
+                  && !lost.reason().equals("completed"))) {
+            return null;
+          }
+          throw new CompletionException(Futures.unwrap(error));
+        });
   }
 
   CompletableFuture<Optional<StoredRecord>> get(Name name, Options options, Limits limits) {
@@ -352,25 +348,23 @@ final class Commands {
   private <T> CompletableFuture<T> read(
       Supplier<Call> call, Limits limits, Function<JsonNode, T> read) {
     return Futures.attempt(() -> wire.deliver(call.get(), limits))
-        .thenApply(
-            reply -> {
-              try {
-                return read.apply(reply.body());
-              } catch (Json.OddAnswer odd) {
-                throw new UnavailableException(
-                    "the node's response does not match the request: " + odd.getMessage());
-              }
-            });
+        .thenApply(reply -> {
+          try {
+            return read.apply(reply.body());
+          } catch (Json.OddAnswer odd) {
+            throw new UnavailableException(
+                "the node's response does not match the request: " + odd.getMessage());
+          }
+        });
   }
 
   private <T> CompletableFuture<Timed<T>> command(
       Supplier<Call> make, Limits limits, Function<JsonNode, T> read) {
-    return Futures.attempt(
-        () -> {
-          Call call = make.get();
-          return wire.deliver(call, limits)
-              .thenApply(reply -> new Timed<>(settle(call, reply, read), reply.sentAt()));
-        });
+    return Futures.attempt(() -> {
+      Call call = make.get();
+      return wire.deliver(call, limits)
+          .thenApply(reply -> new Timed<>(settle(call, reply, read), reply.sentAt()));
+    });
   }
 
   private <T> T settle(Call call, Reply reply, Function<JsonNode, T> read) {

@@ -43,15 +43,14 @@ final class Consumption {
     long wait = requireNonNull(given, "options").hasWait ? Time.nanos(given.wait) : UNLIMITED;
     waitBudget = new RetryingClaim.WaitBudget(Time.now(), wait);
     options =
-        given.with(
-            copy -> {
-              copy.isOfConsume = true;
-              copy.isResumable = false;
-              copy.attempt = null;
-              copy.notAfterMs = null;
-              copy.join = false;
-              copy.returnsEarly = false;
-            });
+        given.with(copy -> {
+          copy.isOfConsume = true;
+          copy.isResumable = false;
+          copy.attempt = null;
+          copy.notAfterMs = null;
+          copy.join = false;
+          copy.returnsEarly = false;
+        });
     trace = cluster.trace();
     Ambient transaction = TransactionProvider.INSTALLED.ambient();
     if (transaction == Ambient.OPEN || transaction == Ambient.UNREPORTED) {
@@ -114,17 +113,16 @@ final class Consumption {
             claim::leave,
             (leased, same) -> cluster.handOut(run.performAsync(leased, action, call)));
     call.whenComplete((value, error) -> outcome.cancel(false));
-    outcome.whenComplete(
-        (consumed, error) -> {
-          if (error != null && run.lease == null) {
-            run.notAcquired(Futures.unwrap(error));
-          }
-          if (consumed != null || error != null) {
-            Futures.pass(call, consumed, error);
-          } else if (!call.isDone()) {
-            startRun(action, call);
-          }
-        });
+    outcome.whenComplete((consumed, error) -> {
+      if (error != null && run.lease == null) {
+        run.notAcquired(Futures.unwrap(error));
+      }
+      if (consumed != null || error != null) {
+        Futures.pass(call, consumed, error);
+      } else if (!call.isDone()) {
+        startRun(action, call);
+      }
+    });
   }
 
   /** One acquire, and the action under its lease. Metrics count each as a call of {@code once}. */
@@ -184,15 +182,14 @@ final class Consumption {
       }
       return Perform.<T>async(
               lease, held -> tracker.actionAsync(held, () -> action.run(held)), call)
-          .<CompletableFuture<Consumed>>handle(
-              (value, error) -> {
-                if (error == null) {
-                  return record();
-                }
-                return retriesAfter(Futures.unwrap(error), call.isDone())
-                    ? completedFuture(null)
-                    : failedFuture(error);
-              })
+          .<CompletableFuture<Consumed>>handle((value, error) -> {
+            if (error == null) {
+              return record();
+            }
+            return retriesAfter(Futures.unwrap(error), call.isDone())
+                ? completedFuture(null)
+                : failedFuture(error);
+          })
           .thenCompose(Function.identity());
     }
 
@@ -222,10 +219,9 @@ final class Consumption {
     private TenureException ownTrouble(Throwable error) {
       return Stream.iterate(error, Objects::nonNull, Throwable::getCause)
           .limit(MAX_CAUSES)
-          .filter(
-              link ->
-                  (link instanceof LeaseLostException && lease.lossAtEnd() != null)
-                      || (link instanceof InProgressException && lease.steps().isBlockedBy(link)))
+          .filter(link ->
+              (link instanceof LeaseLostException && lease.lossAtEnd() != null)
+                  || (link instanceof InProgressException && lease.steps().isBlockedBy(link)))
           .map(TenureException.class::cast)
           .findFirst()
           .orElse(null);
@@ -238,22 +234,20 @@ final class Consumption {
       if (blocker != null) {
         return lease
             .finish(Cause.CUT_OFF)
-            .thenApply(
-                ended -> {
-                  tracker.endWithError(blocker);
-                  throw new CompletionException(blocker);
-                });
+            .thenApply(ended -> {
+              tracker.endWithError(blocker);
+              throw new CompletionException(blocker);
+            });
       }
       CompletableFuture<Void> over = lease.whenSettled().copy();
       Threads.Timer timer =
           cluster.wire.threads().after(Time.nanos(options.lease), () -> over.complete(null));
       // The lease's state says what became of it.
       var unused = lease.save(Codec.none(), null, false);
-      return over.thenApply(
-          done -> {
-            timer.cancel();
-            return recordedSoFar();
-          });
+      return over.thenApply(done -> {
+        timer.cancel();
+        return recordedSoFar();
+      });
     }
 
     private Consumed recordedSoFar() {

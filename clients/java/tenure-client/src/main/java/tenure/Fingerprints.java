@@ -164,17 +164,16 @@ public final class Fingerprints {
     to.append('"');
     Text.wellFormed("fingerprint", text)
         .chars()
-        .forEach(
-            unit -> {
-              int escape = "\"\\\b\f\n\r\t".indexOf(unit);
-              if (escape >= 0) {
-                to.append('\\').append("\"\\bfnrt".charAt(escape));
-              } else if (unit < ' ') {
-                to.append("\\u").append(HexFormat.of().toHexDigits((char) unit));
-              } else {
-                to.append((char) unit);
-              }
-            });
+        .forEach(unit -> {
+          int escape = "\"\\\b\f\n\r\t".indexOf(unit);
+          if (escape >= 0) {
+            to.append('\\').append("\"\\bfnrt".charAt(escape));
+          } else if (unit < ' ') {
+            to.append("\\u").append(HexFormat.of().toHexDigits((char) unit));
+          } else {
+            to.append((char) unit);
+          }
+        });
     to.append('"');
   }
 

@@ -87,22 +87,18 @@ final class Heartbeats {
     cluster
         .commands
         .extend(Target.one(name), token, lease, Options.defaults(), limits)
-        .whenComplete(
-            (extended, error) -> {
-              if (error == null) {
-                renew(extended.sentAt());
-              } else if (Futures.seen(error) instanceof LeaseLostException refusal) {
-                onRefusal.accept(refusal);
-              } else if (!sending.isCancelled()) {
-                Cluster.LOG.log(
-                    Level.DEBUG,
-                    () ->
-                        "no heartbeat for "
-                            + name.scope()
-                            + ": "
-                            + Futures.unwrap(error).getMessage());
-                schedule(Math.max(5 * Time.MS, Math.min(50 * Time.MS, length / 10)));
-              }
-            });
+        .whenComplete((extended, error) -> {
+          if (error == null) {
+            renew(extended.sentAt());
+          } else if (Futures.seen(error) instanceof LeaseLostException refusal) {
+            onRefusal.accept(refusal);
+          } else if (!sending.isCancelled()) {
+            Cluster.LOG.log(
+                Level.DEBUG,
+                () ->
+                    "no heartbeat for " + name.scope() + ": " + Futures.unwrap(error).getMessage());
+            schedule(Math.max(5 * Time.MS, Math.min(50 * Time.MS, length / 10)));
+          }
+        });
   }
 }

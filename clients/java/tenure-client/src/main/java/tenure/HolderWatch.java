@@ -43,21 +43,19 @@ final class HolderWatch {
 
   private void report(Consumer<Optional<LockHolder>> listener, CompletableFuture<Void> call) {
     next()
-        .whenComplete(
-            (holder, error) ->
-                cluster.dispatch(
-                    () -> {
-                      if (error != null || call.isDone()) {
-                        Futures.pass(call, null, error);
-                        return;
-                      }
-                      try {
-                        listener.accept(holder);
-                        report(listener, call);
-                      } catch (Throwable thrown) {
-                        call.completeExceptionally(thrown);
-                      }
-                    }));
+        .whenComplete((holder, error) ->
+            cluster.dispatch(() -> {
+              if (error != null || call.isDone()) {
+                Futures.pass(call, null, error);
+                return;
+              }
+              try {
+                listener.accept(holder);
+                report(listener, call);
+              } catch (Throwable thrown) {
+                call.completeExceptionally(thrown);
+              }
+            }));
   }
 
   private CompletableFuture<Optional<LockHolder>> next() {
@@ -75,17 +73,16 @@ final class HolderWatch {
               cluster.checkOpen();
               return cluster.commands.holder(name, known, limits);
             })
-        .whenComplete(
-            (holder, error) -> {
-              if (error != null) {
-                Futures.pass(change, null, error);
-              } else if (hasReported && holder.equals(known)) {
-                ask(change);
-              } else {
-                known = holder;
-                hasReported = true;
-                change.complete(holder);
-              }
-            });
+        .whenComplete((holder, error) -> {
+          if (error != null) {
+            Futures.pass(change, null, error);
+          } else if (hasReported && holder.equals(known)) {
+            ask(change);
+          } else {
+            known = holder;
+            hasReported = true;
+            change.complete(holder);
+          }
+        });
   }
 }

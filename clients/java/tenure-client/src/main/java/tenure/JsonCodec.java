@@ -143,12 +143,11 @@ final class JsonCodec<T> implements Codec<T> {
             JsonFactory.builder().addDecorator((factory, to) -> new Finite(to)).build())
         .addModule(exact)
         // Getters may show only a part of an object's state.
-        .changeDefaultVisibility(
-            seen ->
-                seen.withFieldVisibility(Visibility.ANY)
-                    .withGetterVisibility(Visibility.NONE)
-                    .withIsGetterVisibility(Visibility.NONE)
-                    .withSetterVisibility(Visibility.NONE))
+        .changeDefaultVisibility(seen ->
+            seen.withFieldVisibility(Visibility.ANY)
+                .withGetterVisibility(Visibility.NONE)
+                .withIsGetterVisibility(Visibility.NONE)
+                .withSetterVisibility(Visibility.NONE))
         .enable(MapperFeature.ALLOW_FINAL_FIELDS_AS_MUTATORS)
         .disable(MapperFeature.SORT_PROPERTIES_ALPHABETICALLY)
         .enable(SerializationFeature.FAIL_ON_EMPTY_BEANS)

@@ -165,29 +165,28 @@ final class LeaseEnd {
     cluster.pending.addCleanup(holding.settled, () -> {});
     holding.conclude(ending == Ending.RELEASE ? Step.RELEASE : Step.ABANDON);
     send(ending, timeout)
-        .whenComplete(
-            (sent, error) -> {
-              if (Futures.unwrap(error) instanceof LeaseLostException refusal) {
-                // A program may have completed the record itself, with the plain command.
-                if (options.lock != null
-                    || !refusal.currentToken().equals(OptionalLong.of(holding.token()))) {
-                  reportLoss(refusal, false);
-                }
-              } else if (error != null && !hasLostLease(error)) {
-                Cluster.LOG.log(
-                    Level.WARNING,
-                    holding.name.scope()
-                        + " is not "
-                        + how
-                        + " yet: "
-                        + Futures.unwrap(error).getMessage());
-              }
-              // For a lock, the withdrawal does no more than the release that has failed.
-              if (ending == Ending.RELEASE && options.lock != null) {
-                attempt.holdsNothing();
-              }
-              settle();
-            });
+        .whenComplete((sent, error) -> {
+          if (Futures.unwrap(error) instanceof LeaseLostException refusal) {
+            // A program may have completed the record itself, with the plain command.
+            if (options.lock != null
+                || !refusal.currentToken().equals(OptionalLong.of(holding.token()))) {
+              reportLoss(refusal, false);
+            }
+          } else if (error != null && !hasLostLease(error)) {
+            Cluster.LOG.log(
+                Level.WARNING,
+                holding.name.scope()
+                    + " is not "
+                    + how
+                    + " yet: "
+                    + Futures.unwrap(error).getMessage());
+          }
+          // For a lock, the withdrawal does no more than the release that has failed.
+          if (ending == Ending.RELEASE && options.lock != null) {
+            attempt.holdsNothing();
+          }
+          settle();
+        });
   }
 
   void reportLoss(LeaseLostException loss, boolean hasResult) {
@@ -211,17 +210,16 @@ final class LeaseEnd {
   /** The end does not wait for a recording that goes on, but for the first call of a substitute. */
   private void finishRecording(Recording open) {
     boolean goesOn = !open.over.isDone();
-    open.over.thenAccept(
-        substitute -> {
-          Recording latest = recording.get();
-          if (latest != open && latest != null) {
-            finishRecording(latest);
-          } else if (substitute == null || latest == null) {
-            settle();
-          } else {
-            storeInstead(substitute);
-          }
-        });
+    open.over.thenAccept(substitute -> {
+      Recording latest = recording.get();
+      if (latest != open && latest != null) {
+        finishRecording(latest);
+      } else if (substitute == null || latest == null) {
+        settle();
+      } else {
+        storeInstead(substitute);
+      }
+    });
     if (goesOn) {
       ended.complete(null);
     }
@@ -230,20 +228,18 @@ final class LeaseEnd {
   /** A result whose TTL was refused may also be too large, and then needs a mark in turn. */
   private void storeInstead(Recording.Substitute substitute) {
     Recording next = store(substitute.payload(), Options.defaults());
-    next.first.whenComplete(
-        (completed, error) -> {
-          if (!next.isRefused()) {
-            ended.complete(null);
-          }
-        });
-    next.over.thenAccept(
-        further -> {
-          if (further == null || next.isMark()) {
-            settle();
-          } else {
-            storeInstead(further);
-          }
-        });
+    next.first.whenComplete((completed, error) -> {
+      if (!next.isRefused()) {
+        ended.complete(null);
+      }
+    });
+    next.over.thenAccept(further -> {
+      if (further == null || next.isMark()) {
+        settle();
+      } else {
+        storeInstead(further);
+      }
+    });
   }
 
   private void settle() {
@@ -255,17 +251,16 @@ final class LeaseEnd {
   /** Gives the outcome of the first call. If that has no answer, the retries go on behind it. */
   private CompletableFuture<Void> send(Ending ending, long timeout) {
     return send(ending, timeout, new Cancellation())
-        .whenComplete(
-            (sent, error) -> {
-              Throwable seen = Futures.seen(error);
-              boolean isUnanswered =
-                  seen instanceof UnavailableException || seen instanceof OutcomeUnknownException;
-              // A caller that chose the attempt may resume this lease, and a late retry would end
-              // it.
-              if (isUnanswered && options.attempt == null) {
-                retryInBackground(ending);
-              }
-            });
+        .whenComplete((sent, error) -> {
+          Throwable seen = Futures.seen(error);
+          boolean isUnanswered =
+              seen instanceof UnavailableException || seen instanceof OutcomeUnknownException;
+          // A caller that chose the attempt may resume this lease, and a late retry would end
+          // it.
+          if (isUnanswered && options.attempt == null) {
+            retryInBackground(ending);
+          }
+        });
   }
 
   private void retryInBackground(Ending ending) {

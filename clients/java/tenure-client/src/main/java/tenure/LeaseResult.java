@@ -39,11 +39,10 @@ final class LeaseResult {
       return save(codec, value, false);
     }
     holding.steps.close();
-    return unlessBlocked(
-        () ->
-            holding.isFallback()
-                ? end.finish(Cause.LEFT).thenApply(ended -> null)
-                : cluster.fallback.bounded(save(codec, value, false)).exceptionally(error -> null));
+    return unlessBlocked(() ->
+        holding.isFallback()
+            ? end.finish(Cause.LEFT).thenApply(ended -> null)
+            : cluster.fallback.bounded(save(codec, value, false)).exceptionally(error -> null));
   }
 
   CompletableFuture<Completed> completeWith(Payload payload, Duration ttl) {
@@ -99,18 +98,16 @@ final class LeaseResult {
   /** False if no receipt is pending in a caller's transaction. */
   private boolean deferUntilCommit(Payload payload, Options ofComplete) {
     boolean isDeferred =
-        holding.steps.defer(
-            () -> {
-              try {
-                completeWith(payload, ofComplete).join();
-              } catch (CompletionException error) {
-                Level level = holding.steps.failure().isPresent() ? Level.DEBUG : Level.WARNING;
-                Cluster.LOG.log(
-                    level,
-                    holding.name.scope() + " is not recorded: " + error.getCause().getMessage());
-              }
-              holding.bounded(end.finish(Cause.LEFT)).exceptionally(timeout -> null).join();
-            });
+        holding.steps.defer(() -> {
+          try {
+            completeWith(payload, ofComplete).join();
+          } catch (CompletionException error) {
+            Level level = holding.steps.failure().isPresent() ? Level.DEBUG : Level.WARNING;
+            Cluster.LOG.log(
+                level, holding.name.scope() + " is not recorded: " + error.getCause().getMessage());
+          }
+          holding.bounded(end.finish(Cause.LEFT)).exceptionally(timeout -> null).join();
+        });
     if (isDeferred) {
       cluster.pending.add(holding.settled, () -> {}, holding::stopHeartbeats);
     }
@@ -150,20 +147,16 @@ final class LeaseResult {
     if (deferUntilCommit(payload, Options.defaults())) {
       return completedFuture(payload);
     }
-    return unlessBlocked(
-        () -> {
-          if (!mayReturnEarly) {
-            return awaitSaved(end.store(payload, Options.defaults()), payload, value, mayShrink);
-          }
-          Recording next = end.prepare(payload, Options.defaults());
-          return early
-              .send(next, payload, null)
-              .thenCompose(
-                  isEarly ->
-                      isEarly
-                          ? completedFuture(payload)
-                          : awaitSaved(next, payload, value, mayShrink));
-        });
+    return unlessBlocked(() -> {
+      if (!mayReturnEarly) {
+        return awaitSaved(end.store(payload, Options.defaults()), payload, value, mayShrink);
+      }
+      Recording next = end.prepare(payload, Options.defaults());
+      return early
+          .send(next, payload, null)
+          .thenCompose(isEarly ->
+              isEarly ? completedFuture(payload) : awaitSaved(next, payload, value, mayShrink));
+    });
   }
 
   private void joinIfAsked() {
@@ -176,31 +169,29 @@ final class LeaseResult {
       Recording sent, Payload payload, Object value, boolean mayShrink) {
     CompletableFuture<Payload> saved = new CompletableFuture<>();
     cluster.pending.add(saved);
-    sent.first.whenComplete(
-        (completed, error) -> {
-          NotRecordedException failure = error == null ? null : notRecorded(value, error);
-          if (mayShrink && failure instanceof ResultTooLargeException) {
-            end.finishLater();
-            saved.completeExceptionally(failure);
-          } else {
-            end.finish(Cause.LEFT).thenRun(() -> Futures.pass(saved, payload, failure));
-          }
-        });
+    sent.first.whenComplete((completed, error) -> {
+      NotRecordedException failure = error == null ? null : notRecorded(value, error);
+      if (mayShrink && failure instanceof ResultTooLargeException) {
+        end.finishLater();
+        saved.completeExceptionally(failure);
+      } else {
+        end.finish(Cause.LEFT).thenRun(() -> Futures.pass(saved, payload, failure));
+      }
+    });
     return saved;
   }
 
   /** As {@link #save}, for a value that has no payload. The future always fails. */
   CompletableFuture<Payload> saveMark(Object value, Throwable why) {
     return save(Codec.raw(), Payload.mark(why), false, false)
-        .handle(
-            (mark, error) -> {
-              throw error == null
-                  ? new ResultNotEncodableException(value, holding.token(), why)
-                  : holding
-                      .steps
-                      .failure()
-                      .orElseGet(() -> notRecorded(value, Futures.unwrap(error).getCause()));
-            });
+        .handle((mark, error) -> {
+          throw error == null
+              ? new ResultNotEncodableException(value, holding.token(), why)
+              : holding
+                  .steps
+                  .failure()
+                  .orElseGet(() -> notRecorded(value, Futures.unwrap(error).getCause()));
+        });
   }
 
   private NotRecordedException notRecorded(Object value, Throwable error) {

@@ -186,12 +186,10 @@ final class LockCall {
         (lease, call) ->
             cluster.handOut(
                 Perform.<T>async(lease, held -> block.run(begin(held)), call)
-                    .thenCompose(
-                        value ->
-                            lease.finish(Cause.LEFT).thenApply(done -> lease.unlessLost(value)))
-                    .exceptionallyCompose(
-                        error ->
-                            isRetried(error) ? retryAsync(block, call) : failedFuture(error))));
+                    .thenCompose(value ->
+                        lease.finish(Cause.LEFT).thenApply(done -> lease.unlessLost(value)))
+                    .exceptionallyCompose(error ->
+                        isRetried(error) ? retryAsync(block, call) : failedFuture(error))));
   }
 
   private <T> CompletableFuture<T> retryAsync(

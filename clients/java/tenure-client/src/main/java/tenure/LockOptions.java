@@ -85,10 +85,9 @@ public final class LockOptions {
   }
 
   Options ofAcquire() {
-    return options.with(
-        copy -> {
-          copy.wait = timeout;
-          copy.lock = this;
-        });
+    return options.with(copy -> {
+      copy.wait = timeout;
+      copy.lock = this;
+    });
   }
 }

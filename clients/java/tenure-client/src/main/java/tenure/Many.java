@@ -109,14 +109,13 @@ final class Many<I, T> {
       } else {
         claim
             .discard()
-            .thenRun(
-                () -> {
-                  if (hasFinalAnswer()) {
-                    var unused = lease();
-                  } else {
-                    outcome.complete(skipped);
-                  }
-                });
+            .thenRun(() -> {
+              if (hasFinalAnswer()) {
+                var unused = lease();
+              } else {
+                outcome.complete(skipped);
+              }
+            });
       }
     }
 
@@ -133,33 +132,31 @@ final class Many<I, T> {
     }
 
     void ran(T value, Lease lease, CompletableFuture<Payload> saved) {
-      saved.whenComplete(
-          (payload, error) -> {
-            Optional<Throwable> failure = Optional.ofNullable(error).map(Futures::unwrap);
-            if (failure.isPresent() && !(failure.get() instanceof NotRecordedException)) {
-              fail(failure.get());
-              return;
-            }
-            if (failure.isEmpty() && lease.steps().isDeferred()) {
-              JoinedResults.add(lease, options.fingerprint, payload);
-            }
-            boolean isRecorded = lease.isCompleted();
-            if (isRecorded && failure.isEmpty()) {
-              ofTwin = () -> replayed(payload);
-            } else if (isRecorded) {
-              ofTwin =
-                  () ->
-                      without(
-                          Status.REPLAYED,
-                          new NoResultException(
-                              "its result was not kept", null, true, failure.get()));
-            }
-            outcome.complete(
-                new ItemOutcome<>(
-                    isRecorded ? Status.RAN : Status.NOT_RECORDED,
-                    codec.forFirstCaller(value, payload),
-                    failure));
-          });
+      saved.whenComplete((payload, error) -> {
+        Optional<Throwable> failure = Optional.ofNullable(error).map(Futures::unwrap);
+        if (failure.isPresent() && !(failure.get() instanceof NotRecordedException)) {
+          fail(failure.get());
+          return;
+        }
+        if (failure.isEmpty() && lease.steps().isDeferred()) {
+          JoinedResults.add(lease, options.fingerprint, payload);
+        }
+        boolean isRecorded = lease.isCompleted();
+        if (isRecorded && failure.isEmpty()) {
+          ofTwin = () -> replayed(payload);
+        } else if (isRecorded) {
+          ofTwin =
+              () ->
+                  without(
+                      Status.REPLAYED,
+                      new NoResultException("its result was not kept", null, true, failure.get()));
+        }
+        outcome.complete(
+            new ItemOutcome<>(
+                isRecorded ? Status.RAN : Status.NOT_RECORDED,
+                codec.forFirstCaller(value, payload),
+                failure));
+      });
     }
   }
 
@@ -262,11 +259,10 @@ final class Many<I, T> {
               return;
             }
             Perform.<T>async(lease, held -> action.run(entry.item, held), call)
-                .whenComplete(
-                    (value, error) -> {
-                      entry.ended(value, error);
-                      step(action, call);
-                    });
+                .whenComplete((value, error) -> {
+                  entry.ended(value, error);
+                  step(action, call);
+                });
           });
     }
   }
@@ -319,16 +315,15 @@ final class Many<I, T> {
           long began = Time.now();
           Futures.<List<T>>attempt(
                   () -> group.leases.isEmpty() ? completedFuture(null) : group.run(action))
-              .whenComplete(
-                  (values, error) -> {
-                    group.leases.forEach(lease -> lease.encloseCallsSince(began));
-                    if (error == null) {
-                      group.returned(values);
-                    } else {
-                      group.failed(error);
-                    }
-                    concludeAsync(call);
-                  });
+              .whenComplete((values, error) -> {
+                group.leases.forEach(lease -> lease.encloseCallsSince(began));
+                if (error == null) {
+                  group.returned(values);
+                } else {
+                  group.failed(error);
+                }
+                concludeAsync(call);
+              });
         });
     return call;
   }
@@ -429,14 +424,13 @@ final class Many<I, T> {
           }
         };
     CompletableFuture.anyOf(answers, call)
-        .whenComplete(
-            (answer, error) -> {
-              if (call.isDone()) {
-                leave();
-              } else {
-                cluster.dispatch(goOn);
-              }
-            });
+        .whenComplete((answer, error) -> {
+          if (call.isDone()) {
+            leave();
+          } else {
+            cluster.dispatch(goOn);
+          }
+        });
   }
 
   private void await(CompletableFuture<?> step) {

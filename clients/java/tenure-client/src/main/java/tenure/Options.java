@@ -93,11 +93,10 @@ public final class Options {
       throw new InvalidArgumentException(
           "wait", "must be at most " + Defaults.WAIT_MAX.toMillis() + " ms");
     }
-    return with(
-        copy -> {
-          copy.wait = wait;
-          copy.hasWait = true;
-        });
+    return with(copy -> {
+      copy.wait = wait;
+      copy.hasWait = true;
+    });
   }
 
   /**

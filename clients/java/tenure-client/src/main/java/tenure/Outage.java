@@ -113,13 +113,12 @@ final class Outage {
     cluster
         .commands
         .get(name, read, cluster.limits(read, null, ofOutage))
-        .whenComplete(
-            (record, error) -> {
-              if (ReceiptFallback.isOutage(error)) {
-                cluster.wire.threads().after(nextAt - Time.now(), () -> send(name, ofOutage));
-              } else if (!ofOutage.isCancelled()) {
-                end();
-              }
-            });
+        .whenComplete((record, error) -> {
+          if (ReceiptFallback.isOutage(error)) {
+            cluster.wire.threads().after(nextAt - Time.now(), () -> send(name, ofOutage));
+          } else if (!ofOutage.isCancelled()) {
+            end();
+          }
+        });
   }
 }

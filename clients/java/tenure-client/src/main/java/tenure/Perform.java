@@ -98,17 +98,16 @@ final class Perform {
     }
     return stage
         .toCompletableFuture()
-        .handle(
-            (value, error) -> {
-              watchdog.end();
-              lease.encloseCallsSince(began);
-              if (error != null) {
-                return Perform.<T>fail(lease, Cause.of(error, call.isDone()), error);
-              }
-              return Results.isUnstarted(value)
-                  ? Perform.<T>fail(lease, Cause.CUT_OFF, Results.unstarted())
-                  : completedFuture(value);
-            })
+        .handle((value, error) -> {
+          watchdog.end();
+          lease.encloseCallsSince(began);
+          if (error != null) {
+            return Perform.<T>fail(lease, Cause.of(error, call.isDone()), error);
+          }
+          return Results.isUnstarted(value)
+              ? Perform.<T>fail(lease, Cause.CUT_OFF, Results.unstarted())
+              : completedFuture(value);
+        })
         .thenCompose(Function.identity());
   }
 

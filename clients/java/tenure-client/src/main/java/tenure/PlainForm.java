@@ -158,10 +158,8 @@ abstract class PlainForm {
         && Set.of(Serializable.class, Comparable.class).containsAll(List.of(type.getInterfaces()))
         && members
             .flatMap(member -> Arrays.stream(member.getAnnotations()))
-            .flatMap(
-                one ->
-                    Stream.concat(
-                        Stream.of(one), Arrays.stream(one.annotationType().getAnnotations())))
+            .flatMap(one ->
+                Stream.concat(Stream.of(one), Arrays.stream(one.annotationType().getAnnotations())))
             .noneMatch(one -> one.annotationType().getName().contains(".jackson."));
   }
 

@@ -76,25 +76,20 @@ public final class ReceiptContract<Tx> {
     }
     cases.put("sweep", this::sweep);
     try {
-      cases.forEach(
-          (name, check) -> {
-            try {
-              check.run();
-            } catch (Exception | AssertionError error) {
-              throw new AssertionError(
-                  "the case \"" + name + "\" failed: " + error.getMessage(), error);
-            }
-          });
+      cases.forEach((name, check) -> {
+        try {
+          check.run();
+        } catch (Exception | AssertionError error) {
+          throw new AssertionError(
+              "the case \"" + name + "\" failed: " + error.getMessage(), error);
+        }
+      });
     } finally {
       // An adapter that cannot even do this has failed a case, whose error says more.
       var unused =
-          errorOf(
-              () ->
-                  inTransaction(
-                      db ->
-                          db.execute(
-                              table().named("DELETE FROM tenure_receipts WHERE scope = ?"),
-                              scope)));
+          errorOf(() ->
+              inTransaction(db ->
+                  db.execute(table().named("DELETE FROM tenure_receipts WHERE scope = ?"), scope)));
     }
   }
 
@@ -111,13 +106,11 @@ public final class ReceiptContract<Tx> {
   private void failedStatement() {
     AtomicBoolean hasReturned = new AtomicBoolean();
     Throwable error =
-        errorOf(
-            () ->
-                inTransaction(
-                    db -> {
-                      db.query("SELECT no_such_column");
-                      return hasReturned.getAndSet(true);
-                    }));
+        errorOf(() ->
+            inTransaction(db -> {
+              db.query("SELECT no_such_column");
+              return hasReturned.getAndSet(true);
+            }));
     expect(error != null && !hasReturned.get(), "query did not throw for invalid SQL");
   }
 
@@ -136,15 +129,14 @@ public final class ReceiptContract<Tx> {
   private void rollback() throws SQLException {
     Exception own = new Exception("the body's own error");
     Throwable error =
-        errorOf(
-            () ->
-                call(
-                    "failed",
-                    options,
-                    transaction -> {
-                      effect(transaction, "failed");
-                      throw own;
-                    }));
+        errorOf(() ->
+            call(
+                "failed",
+                options,
+                transaction -> {
+                  effect(transaction, "failed");
+                  throw own;
+                }));
     expect(error == own, "the caller did not get the body's error");
     expect(!exists("failed") && !exists("effect of failed"), "the body was not rolled back");
     call("failed", options, transaction -> effect(transaction, "failed"));
@@ -153,12 +145,11 @@ public final class ReceiptContract<Tx> {
 
   private void race() throws Exception {
     FutureTask<Payload> second =
-        new FutureTask<>(
-            () ->
-                call(
-                    "raced",
-                    options.waitUpTo(Duration.ofSeconds(TIMEOUT_SECONDS)),
-                    ReceiptContract::never));
+        new FutureTask<>(() ->
+            call(
+                "raced",
+                options.waitUpTo(Duration.ofSeconds(TIMEOUT_SECONDS)),
+                ReceiptContract::never));
     Thread racer = daemon(second);
     call(
         "raced",
@@ -172,14 +163,12 @@ public final class ReceiptContract<Tx> {
                 "another transaction sees an uncommitted write: query must use the given"
                     + " transaction");
             Throwable timedOut =
-                elsewhere(
-                    () ->
-                        errorOf(
-                            () ->
-                                call(
-                                    "raced",
-                                    options.waitUpTo(Duration.ofMillis(50)),
-                                    ReceiptContract::never)));
+                elsewhere(() ->
+                    errorOf(() ->
+                        call(
+                            "raced",
+                            options.waitUpTo(Duration.ofMillis(50)),
+                            ReceiptContract::never)));
             expect(
                 timedOut != null && !(timedOut instanceof AssertionError),
                 "a second call did not fail when its wait was over");
@@ -202,15 +191,13 @@ public final class ReceiptContract<Tx> {
           return adapter.join(db.transaction()).isEmpty();
         };
     var unused =
-        errorOf(
-            () ->
-                inTransaction(
-                    outer -> {
-                      // A library may begin its transaction only with the first statement.
-                      effect(outer.transaction(), "outer");
-                      claimsCommit.set(inTransaction(inner));
-                      throw new Exception("the caller rolls back");
-                    }));
+        errorOf(() ->
+            inTransaction(outer -> {
+              // A library may begin its transaction only with the first statement.
+              effect(outer.transaction(), "outer");
+              claimsCommit.set(inTransaction(inner));
+              throw new Exception("the caller rolls back");
+            }));
     expect(
         !claimsCommit.get() || exists("effect of nested"),
         "a transaction reported its commit, and was rolled back with its caller's: refuse to nest,"
@@ -274,20 +261,19 @@ public final class ReceiptContract<Tx> {
   private void refusedCommit() throws SQLException {
     AtomicBoolean hasReturned = new AtomicBoolean();
     Throwable error =
-        errorOf(
-            () ->
-                call(
-                    "refused",
-                    options,
-                    transaction -> {
-                      adapter.execute(
-                          transaction,
-                          "CREATE TEMP TABLE tenure_contract (n int UNIQUE DEFERRABLE INITIALLY"
-                              + " DEFERRED) ON COMMIT DROP");
-                      adapter.execute(transaction, "INSERT INTO tenure_contract VALUES (1), (1)");
-                      hasReturned.set(true);
-                      return RESULT;
-                    }));
+        errorOf(() ->
+            call(
+                "refused",
+                options,
+                transaction -> {
+                  adapter.execute(
+                      transaction,
+                      "CREATE TEMP TABLE tenure_contract (n int UNIQUE DEFERRABLE INITIALLY"
+                          + " DEFERRED) ON COMMIT DROP");
+                  adapter.execute(transaction, "INSERT INTO tenure_contract VALUES (1), (1)");
+                  hasReturned.set(true);
+                  return RESULT;
+                }));
     expect(hasReturned.get(), "a statement without a result failed: " + error);
     expect(error != null && !exists("refused"), "the error of the commit was not thrown");
   }

@@ -71,12 +71,11 @@ public final class ReceiptFallback {
         options
             .timeout(timeout)
             .resumable(false)
-            .with(
-                copy -> {
-                  copy.hasFallback = true;
-                  copy.acquireTimeout =
-                      Duration.ofNanos(Math.max(Time.nanos(timeout), cluster.timeout(options)));
-                });
+            .with(copy -> {
+              copy.hasFallback = true;
+              copy.acquireTimeout =
+                  Duration.ofNanos(Math.max(Time.nanos(timeout), cluster.timeout(options)));
+            });
     Supplier<Optional<Replay>> finished = () -> find(name, options.fingerprint, database, receipt);
     boolean hasWait = !options.wait.isZero();
     // A wait would hide both an outage and a finished receipt.

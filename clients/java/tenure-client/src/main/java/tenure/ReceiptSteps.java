@@ -119,15 +119,14 @@ final class ReceiptSteps {
    */
   synchronized Optional<RuntimeException> closeNow(boolean assumesCommit) {
     String why = "the receipt's transaction is still open: commit it inside the action of consume";
-    states.replaceAll(
-        (step, state) -> {
-          if (state != Progress.PENDING) {
-            return state;
-          }
-          return assumesCommit
-              ? Progress.COMMITTED
-              : new Blocked(new ReceiptException(why, null), true);
-        });
+    states.replaceAll((step, state) -> {
+      if (state != Progress.PENDING) {
+        return state;
+      }
+      return assumesCommit
+          ? Progress.COMMITTED
+          : new Blocked(new ReceiptException(why, null), true);
+    });
     close();
     return failure();
   }
@@ -161,10 +160,9 @@ final class ReceiptSteps {
     // The request's own transaction encloses all that asks for a failure.
     boolean isRunning =
         states.entrySet().stream()
-            .anyMatch(
-                it ->
-                    it.getValue() == Progress.RUNNING
-                        && !it.getKey().equals(ReceiptOptions.REQUEST_STEP));
+            .anyMatch(it ->
+                it.getValue() == Progress.RUNNING
+                    && !it.getKey().equals(ReceiptOptions.REQUEST_STEP));
     return isRunning
         ? Optional.of(new ReceiptException("the receipt's transaction is still running", null))
         : Optional.empty();

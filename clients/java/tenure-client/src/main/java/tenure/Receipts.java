@@ -161,23 +161,20 @@ public final class Receipts {
     for (int deleted = batch; deleted == batch; total += deleted) {
       deleted =
           new AdapterCall<Tx, Integer>(database)
-              .run(
-                  db -> {
-                    if (database.join(db.transaction()).isPresent()) {
-                      throw new InvalidArgumentException(
-                          "database",
-                          "a sweep commits each batch, so call it outside a transaction");
-                    }
-                    ReceiptTable table =
-                        ReceiptTable.of(
-                            "database", database.dialect(db.transaction()), options.schema);
-                    try {
-                      return table.sweep(db, olderThanMs, batch);
-                    } catch (SQLException | RuntimeException error) {
-                      checkTableExists(database, table, error);
-                      throw error;
-                    }
-                  });
+              .run(db -> {
+                if (database.join(db.transaction()).isPresent()) {
+                  throw new InvalidArgumentException(
+                      "database", "a sweep commits each batch, so call it outside a transaction");
+                }
+                ReceiptTable table =
+                    ReceiptTable.of("database", database.dialect(db.transaction()), options.schema);
+                try {
+                  return table.sweep(db, olderThanMs, batch);
+                } catch (SQLException | RuntimeException error) {
+                  checkTableExists(database, table, error);
+                  throw error;
+                }
+              });
     }
     return total;
   }

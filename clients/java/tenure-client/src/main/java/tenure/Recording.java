@@ -59,11 +59,10 @@ final class Recording {
       cluster.pending.addResult(over, this::stop);
     }
     cancellation.onCancel(() -> ready.complete(null));
-    ready.thenRun(
-        () -> {
-          until = Time.now() + cluster.recordWithin;
-          send(holding.timeout(), holding.trace);
-        });
+    ready.thenRun(() -> {
+      until = Time.now() + cluster.recordWithin;
+      send(holding.timeout(), holding.trace);
+    });
   }
 
   /** Replaces the usual mark. With null, the usual mark stays. */
@@ -111,23 +110,22 @@ final class Recording {
     cluster
         .commands
         .complete(Target.one(name), holding.token(), payload, options, limits)
-        .whenComplete(
-            (completed, error) -> {
-              failure = Futures.unwrap(error);
-              if (error == null) {
-                holding.completed();
-                attempt.completed(completed, sentAt);
-                cluster.tell(Event.Kind.RAN, name.scope(), 0);
-                over.complete(null);
-                first.complete(completed);
-              } else {
-                failed(Futures.unwrap(error));
-                failFirst(
-                    cancellation.isCancelled()
-                        ? new OutcomeUnknownException("the recording was given up", null, null)
-                        : Futures.unwrap(error));
-              }
-            });
+        .whenComplete((completed, error) -> {
+          failure = Futures.unwrap(error);
+          if (error == null) {
+            holding.completed();
+            attempt.completed(completed, sentAt);
+            cluster.tell(Event.Kind.RAN, name.scope(), 0);
+            over.complete(null);
+            first.complete(completed);
+          } else {
+            failed(Futures.unwrap(error));
+            failFirst(
+                cancellation.isCancelled()
+                    ? new OutcomeUnknownException("the recording was given up", null, null)
+                    : Futures.unwrap(error));
+          }
+        });
   }
 
   private void failed(Throwable error) {

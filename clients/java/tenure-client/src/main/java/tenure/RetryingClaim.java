@@ -94,14 +94,13 @@ final class RetryingClaim {
       claim = new Claim(cluster, name, limited(maxWait), trace);
       latest = claim;
     }
-    claim.answer.whenComplete(
-        (leased, error) -> {
-          try {
-            answered(leased, Futures.unwrap(error), claim.wasDenied());
-          } catch (RuntimeException invalid) {
-            answer.completeExceptionally(invalid);
-          }
-        });
+    claim.answer.whenComplete((leased, error) -> {
+      try {
+        answered(leased, Futures.unwrap(error), claim.wasDenied());
+      } catch (RuntimeException invalid) {
+        answer.completeExceptionally(invalid);
+      }
+    });
   }
 
   private Options limited(long maxWait) {
@@ -111,11 +110,10 @@ final class RetryingClaim {
     long left = waitBudget.left();
     long wait = Math.min(left, maxWait);
     long timeout = Math.min(cluster.timeout(options), left - wait + GRACE);
-    return options.with(
-        copy -> {
-          copy.wait = Duration.ofNanos(wait);
-          copy.acquireTimeout = Duration.ofNanos(timeout);
-        });
+    return options.with(copy -> {
+      copy.wait = Duration.ofNanos(wait);
+      copy.acquireTimeout = Duration.ofNanos(timeout);
+    });
   }
 
   private void answered(Leased leased, Throwable error, boolean wasDenied) {

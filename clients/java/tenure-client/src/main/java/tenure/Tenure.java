@@ -366,11 +366,10 @@ public final class Tenure implements AutoCloseable {
     requireNonNull(block, "block");
     CallTracker tracker = cluster.track("lock", requireNonNull(name, "name").scope());
     HeldLock.Call<T, X> tracked = lock -> tracker.action(lock.lease(), () -> block.run(lock));
-    return tracker.call(
-        () -> {
-          Futures.checkInterrupt();
-          return LockCall.run(cluster, name, options, tracked);
-        });
+    return tracker.call(() -> {
+      Futures.checkInterrupt();
+      return LockCall.run(cluster, name, options, tracked);
+    });
   }
 
   /**

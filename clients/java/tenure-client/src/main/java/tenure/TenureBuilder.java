@@ -361,10 +361,9 @@ public final class TenureBuilder {
             ? credential
             : variable("TENURE_CREDENTIAL")
                 .map(text -> Secret.fixed(Secrets.credential(text)))
-                .or(
-                    () ->
-                        variable("TENURE_CREDENTIAL_FILE")
-                            .map(file -> Secrets.credential(Path.of(file))))
+                .or(() ->
+                    variable("TENURE_CREDENTIAL_FILE")
+                        .map(file -> Secrets.credential(Path.of(file))))
                 .orElse(null),
         dialTimeout);
   }

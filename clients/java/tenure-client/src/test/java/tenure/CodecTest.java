@@ -147,10 +147,9 @@ class CodecTest {
             Map.entry(UUID.class, "\"\""),
             Map.entry(Tolerant.class, "{}"),
             Map.entry(Object.class, "1 2"))
-        .forEach(
-            row ->
-                assertThatThrownBy(() -> read(row.getKey(), row.getValue()), "%s", row)
-                    .isInstanceOf(NoResultException.class));
+        .forEach(row ->
+            assertThatThrownBy(() -> read(row.getKey(), row.getValue()), "%s", row)
+                .isInstanceOf(NoResultException.class));
     assertThat(read(Double.class, "3")).isEqualTo(3.0);
   }
 
@@ -165,10 +164,9 @@ class CodecTest {
             Map.of("later", new CompletableFuture<>()),
             function,
             Thread.currentThread())
-        .forEach(
-            value ->
-                assertThatThrownBy(() -> Codec.json(Object.class).encode(value), "%s", value)
-                    .isInstanceOf(RuntimeException.class));
+        .forEach(value ->
+            assertThatThrownBy(() -> Codec.json(Object.class).encode(value), "%s", value)
+                .isInstanceOf(RuntimeException.class));
   }
 
   @Test
@@ -188,11 +186,10 @@ class CodecTest {
             "1000000000000000",
             0.1f,
             "0.1")
-        .forEach(
-            (number, text) ->
-                assertThat(Fingerprints.portable(number))
-                    .as(text)
-                    .isEqualTo(Fingerprints.sha256(text.getBytes(UTF_8))));
+        .forEach((number, text) ->
+            assertThat(Fingerprints.portable(number))
+                .as(text)
+                .isEqualTo(Fingerprints.sha256(text.getBytes(UTF_8))));
     assertThatThrownBy(() -> Fingerprints.portable(1e20))
         .isInstanceOf(InvalidArgumentException.class);
   }

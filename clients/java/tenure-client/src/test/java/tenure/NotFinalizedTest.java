@@ -53,14 +53,13 @@ class NotFinalizedTest {
   void aRefusedAbandonIsLoggedAndTheCallerGetsTheActionsError() throws InterruptedException {
     var failure = new IllegalStateException("the action failed");
     Options options = Options.defaults().onError(Ending.ABANDON);
-    assertThatThrownBy(
-            () ->
-                tenure.once(
-                    NAME,
-                    options,
-                    lease -> {
-                      throw failure;
-                    }))
+    assertThatThrownBy(() ->
+            tenure.once(
+                NAME,
+                options,
+                lease -> {
+                  throw failure;
+                }))
         .isSameAs(failure);
     assertThat(warnings.take()).startsWith("restored is not abandoned");
   }

@@ -117,10 +117,8 @@ class RoutingTest {
           catchThrowableOfType(OutcomeUnknownException.class, () -> tenure.acquire(NAME));
       assertThat(one.commands)
           .hasSize(2)
-          .allSatisfy(
-              sent ->
-                  assertThat(unknown.attempt())
-                      .contains(sent.getValue().get("attempt").stringValue()));
+          .allSatisfy(sent ->
+              assertThat(unknown.attempt()).contains(sent.getValue().get("attempt").stringValue()));
       assertThatThrownBy(() -> tenure.acquire(NAME))
           .isInstanceOf(RefusedException.class)
           .hasMessage("storage_full: why");

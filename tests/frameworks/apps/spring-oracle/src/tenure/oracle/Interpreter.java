@@ -84,13 +84,12 @@ class Interpreter {
       template.setIsolationLevelName("ISOLATION_" + level);
     }
     try {
-      template.executeWithoutResult(
-          status -> {
-            run(trial, step.steps(), true);
-            if (!step.commits()) {
-              throw new RollbackException();
-            }
-          });
+      template.executeWithoutResult(status -> {
+        run(trial, step.steps(), true);
+        if (!step.commits()) {
+          throw new RollbackException();
+        }
+      });
     } catch (RollbackException expected) {
       // The handler continues after the rollback.
     }

@@ -54,11 +54,10 @@ final class OnRedis implements AutoCloseable {
   CompletableFuture<Integer> onceAsync(String key, IntSupplier action) {
     String attempt = UUID.randomUUID().toString();
     return acquire(key, attempt)
-        .thenCompose(
-            found ->
-                found.get(0).equals("acquired")
-                    ? complete(key, attempt, action.getAsInt())
-                    : completedFuture(JSON.readValue(found.get(1), Integer.class)));
+        .thenCompose(found ->
+            found.get(0).equals("acquired")
+                ? complete(key, attempt, action.getAsInt())
+                : completedFuture(JSON.readValue(found.get(1), Integer.class)));
   }
 
   private CompletableFuture<List<String>> acquire(String key, String attempt) {

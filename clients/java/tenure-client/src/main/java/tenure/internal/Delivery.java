@@ -204,14 +204,13 @@ final class Delivery {
         };
     limits
         .cancellation()
-        .onCancel(
-            () -> {
-              if (lane.withdraw(ticket, call.lingers() && !isWait)) {
-                sends.wasInDoubt |= lane.wasSent(ticket);
-                free(room);
-                reply.cancel(false);
-              }
-            });
+        .onCancel(() -> {
+          if (lane.withdraw(ticket, call.lingers() && !isWait)) {
+            sends.wasInDoubt |= lane.wasSent(ticket);
+            free(room);
+            reply.cancel(false);
+          }
+        });
     lane.send(ticket);
   }
 

@@ -157,12 +157,11 @@ final class Dialer {
   }
 
   private void offer(CompletableFuture<Reached> dial, CompletableFuture<Reached> first) {
-    dial.thenAccept(
-        reached -> {
-          if (reached.obstacle() == null && !first.complete(reached)) {
-            http.giveBack(reached, true);
-          }
-        });
+    dial.thenAccept(reached -> {
+      if (reached.obstacle() == null && !first.complete(reached)) {
+        http.giveBack(reached, true);
+      }
+    });
   }
 
   /** Dials the other endpoints, or else the only one again. */

@@ -33,11 +33,10 @@ final class Home {
   void find(long budget, Consumer<Address> then) {
     if (region != null && node == null && mayStartSearch()) {
       wire.askAll("/livez", this::isUsable)
-          .thenAccept(
-              found -> {
-                take(found.node());
-                firstSearch.complete(null);
-              });
+          .thenAccept(found -> {
+            take(found.node());
+            firstSearch.complete(null);
+          });
     }
     if (region == null || firstSearch.isDone()) {
       then.accept(node);

@@ -140,12 +140,11 @@ final class HttpClients {
   }
 
   private void dropExclusive() {
-    exclusive.forEach(
-        (client, use) -> {
-          if (use != Use.BUSY) {
-            closer.accept(client);
-          }
-        });
+    exclusive.forEach((client, use) -> {
+      if (use != Use.BUSY) {
+        closer.accept(client);
+      }
+    });
     exclusive.clear();
   }
 
@@ -204,14 +203,13 @@ final class HttpClients {
   private static void close(HttpClient client, Threads threads) {
     // Before Java 21, only the garbage collector closes a client.
     if (client instanceof AutoCloseable closeable) {
-      threads.send(
-          () -> {
-            try {
-              closeable.close();
-            } catch (Exception error) {
-              throw new IllegalStateException("HttpClient.close declares no exception", error);
-            }
-          });
+      threads.send(() -> {
+        try {
+          closeable.close();
+        } catch (Exception error) {
+          throw new IllegalStateException("HttpClient.close declares no exception", error);
+        }
+      });
     }
   }
 }

@@ -73,32 +73,30 @@ final class Liveness {
           .filter(other -> !watched.containsKey(other))
           .forEach(other -> probe(other, false));
     }
-    watched.forEach(
-        (address, node) -> {
-          if (node.silentSince == null) {
-            node.silentSince = Time.now();
-          }
-          probe(address, true);
-        });
+    watched.forEach((address, node) -> {
+      if (node.silentSince == null) {
+        node.silentSince = Time.now();
+      }
+      probe(address, true);
+    });
     threads.after(INTERVAL, this::tick);
   }
 
   private void probe(Address address, boolean isKnown) {
     if (probing.add(address)) {
-      threads.send(
-          () -> {
-            Exchange response = Exchange.LATE;
-            try {
-              // An endpoint that no request has used yet may be an RPC port.
-              Dialer.Reached reached =
-                  isKnown ? new Dialer.Reached(address, null) : http.dialer.reach(address);
-              if (reached.obstacle() == null) {
-                response = http.get(reached.address(), "/livez", giveUpAfter);
-              }
-            } finally {
-              probed(address, response);
-            }
-          });
+      threads.send(() -> {
+        Exchange response = Exchange.LATE;
+        try {
+          // An endpoint that no request has used yet may be an RPC port.
+          Dialer.Reached reached =
+              isKnown ? new Dialer.Reached(address, null) : http.dialer.reach(address);
+          if (reached.obstacle() == null) {
+            response = http.get(reached.address(), "/livez", giveUpAfter);
+          }
+        } finally {
+          probed(address, response);
+        }
+      });
     }
   }
 
@@ -119,12 +117,11 @@ final class Liveness {
 
   private List<Address> silentFor(long length) {
     List<Address> silent = new ArrayList<>();
-    watched.forEach(
-        (address, node) -> {
-          if (node.silentSince != null && Time.now() - node.silentSince >= length) {
-            silent.add(address);
-          }
-        });
+    watched.forEach((address, node) -> {
+      if (node.silentSince != null && Time.now() - node.silentSince >= length) {
+        silent.add(address);
+      }
+    });
     return silent;
   }
 

@@ -56,14 +56,13 @@ public final class Threads {
       task.run();
       return;
     }
-    send(
-        () -> {
-          try {
-            task.run();
-          } finally {
-            workers.release();
-          }
-        });
+    send(() -> {
+      try {
+        task.run();
+      } finally {
+        workers.release();
+      }
+    });
   }
 
   /** A task that is due later. */

@@ -88,11 +88,10 @@ public final class Wire {
 
   public CompletableFuture<Health> health() {
     return askAll("/readyz", answer -> answer.status() == 200)
-        .thenApply(
-            found ->
-                found.node() == null
-                    ? new Health(false, found.obstacles())
-                    : new Health(true, found.node() + " is ready"));
+        .thenApply(found ->
+            found.node() == null
+                ? new Health(false, found.obstacles())
+                : new Health(true, found.node() + " is ready"));
   }
 
   public boolean hasAnyNodeResponded() {
@@ -129,32 +128,30 @@ public final class Wire {
     List<String> obstacles = new CopyOnWriteArrayList<>();
     List<Address> endpoints = route.endpoints();
     for (Address endpoint : endpoints) {
-      threads.send(
-          () -> {
-            Dialer.Reached reached = http.dialer.reach(route.httpOf(endpoint));
-            if (reached.obstacle() instanceof Failed) {
-              // The first request of a JVM may be slow by itself.
-              reached = http.dialer.reach(endpoint);
-            }
-            Address node = reached.address();
-            Exchange exchange =
-                reached.obstacle() == null ? http.get(node, path) : reached.obstacle();
-            if (exchange instanceof Answered answer
-                && reached.obstacle() == null
-                && isWanted.test(answer)) {
-              found.complete(new Found(node, ""));
-              return;
-            }
-            obstacles.add(
-                node
-                    + ": "
-                    + (exchange instanceof Answered answer
-                        ? Json.textOrEmpty(answer.body(), "detail")
-                        : ((Failed) exchange).why()));
-            if (obstacles.size() == endpoints.size()) {
-              found.complete(new Found(null, String.join("; ", obstacles)));
-            }
-          });
+      threads.send(() -> {
+        Dialer.Reached reached = http.dialer.reach(route.httpOf(endpoint));
+        if (reached.obstacle() instanceof Failed) {
+          // The first request of a JVM may be slow by itself.
+          reached = http.dialer.reach(endpoint);
+        }
+        Address node = reached.address();
+        Exchange exchange = reached.obstacle() == null ? http.get(node, path) : reached.obstacle();
+        if (exchange instanceof Answered answer
+            && reached.obstacle() == null
+            && isWanted.test(answer)) {
+          found.complete(new Found(node, ""));
+          return;
+        }
+        obstacles.add(
+            node
+                + ": "
+                + (exchange instanceof Answered answer
+                    ? Json.textOrEmpty(answer.body(), "detail")
+                    : ((Failed) exchange).why()));
+        if (obstacles.size() == endpoints.size()) {
+          found.complete(new Found(null, String.join("; ", obstacles)));
+        }
+      });
     }
     return found;
   }

@@ -61,46 +61,39 @@ class SharedCasesTest {
   @Test
   void listsHaveAnyUsualSeparator() {
     rows("lists")
-        .forEach(
-            row ->
-                assertThat(Text.list(given(row)))
-                    .isEqualTo(row.get(1).valueStream().map(JsonNode::stringValue).toList()));
+        .forEach(row ->
+            assertThat(Text.list(given(row)))
+                .isEqualTo(row.get(1).valueStream().map(JsonNode::stringValue).toList()));
   }
 
   @Test
   void anAddressIsReadOrRefusedWithTheCause() {
     rows("addresses")
-        .forEach(
-            row ->
-                assertThat(Address.parse(given(row), false))
-                    .hasToString(
-                        (row.get(2).booleanValue() ? "https://" : "http://")
-                            + row.get(1).stringValue()));
+        .forEach(row ->
+            assertThat(Address.parse(given(row), false))
+                .hasToString(
+                    (row.get(2).booleanValue() ? "https://" : "http://")
+                        + row.get(1).stringValue()));
     rows("not_addresses")
-        .forEach(
-            row ->
-                assertThatThrownBy(() -> Address.parse(given(row), false))
-                    .isInstanceOf(InvalidArgumentException.class)
-                    .hasMessageContaining(row.get(1).stringValue())
-                    .hasMessageNotContaining("secret"));
+        .forEach(row ->
+            assertThatThrownBy(() -> Address.parse(given(row), false))
+                .isInstanceOf(InvalidArgumentException.class)
+                .hasMessageContaining(row.get(1).stringValue())
+                .hasMessageNotContaining("secret"));
   }
 
   @Test
   void aFileIsReadAsEditorsSaveItOrRefusedWithTheLine() {
     rows("files")
-        .forEach(
-            row ->
-                assertThat(Text.ofFile(HexFormat.of().parseHex(given(row))))
-                    .isEqualTo(row.get(1).stringValue()));
+        .forEach(row ->
+            assertThat(Text.ofFile(HexFormat.of().parseHex(given(row))))
+                .isEqualTo(row.get(1).stringValue()));
     rows("not_text")
-        .forEach(
-            row ->
-                assertThatThrownBy(() -> Text.ofFile(HexFormat.of().parseHex(given(row))))
-                    .hasMessageStartingWith("line " + row.get(1) + " "));
+        .forEach(row ->
+            assertThatThrownBy(() -> Text.ofFile(HexFormat.of().parseHex(given(row))))
+                .hasMessageStartingWith("line " + row.get(1) + " "));
     rows("pem")
-        .forEach(
-            row ->
-                assertThat(Text.pem(given(row).getBytes(UTF_8)))
-                    .isEqualTo(row.get(1).stringValue()));
+        .forEach(row ->
+            assertThat(Text.pem(given(row).getBytes(UTF_8))).isEqualTo(row.get(1).stringValue()));
   }
 }

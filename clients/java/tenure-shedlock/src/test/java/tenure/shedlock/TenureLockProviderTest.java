@@ -69,11 +69,9 @@ final class TenureLockProviderTest {
   @Test
   void oneOfManyGetsTheLockUntilItUnlocks() {
     var calls =
-        Stream.generate(
-                () ->
-                    CompletableFuture.supplyAsync(
-                        () -> locks.lock(configuration(HOUR, NONE)),
-                        task -> new Thread(task).start()))
+        Stream.generate(() ->
+                CompletableFuture.supplyAsync(
+                    () -> locks.lock(configuration(HOUR, NONE)), task -> new Thread(task).start()))
             .limit(8)
             .toList();
     List<SimpleLock> got = calls.stream().flatMap(call -> call.join().stream()).toList();

@@ -98,10 +98,9 @@ record Invocation(
       if (hasRun.get()) {
         throw unreadable;
       }
-      return duplicate(
-          () -> {
-            throw unreadable;
-          });
+      return duplicate(() -> {
+        throw unreadable;
+      });
     }
   }
 
@@ -135,13 +134,12 @@ record Invocation(
       return result.forFirstCaller();
     }
     return eventual(value)
-        .handle(
-            (result, thrown) ->
-                thrown == null
-                    ? Encoded.of(lease, method.codec, result).recordAsync(lease)
-                    : lease
-                        .endAsync(Cause.of(thrown))
-                        .thenCompose(ended -> CompletableFuture.failedFuture(thrown)))
+        .handle((result, thrown) ->
+            thrown == null
+                ? Encoded.of(lease, method.codec, result).recordAsync(lease)
+                : lease
+                    .endAsync(Cause.of(thrown))
+                    .thenCompose(ended -> CompletableFuture.failedFuture(thrown)))
         .thenCompose(ending -> ending);
   }
 

@@ -101,12 +101,11 @@ final class Uncommitted implements TransactionSynchronization {
     if (result != null) {
       // A retry does not clear an unknown outcome.
       var unused =
-          result.whenComplete(
-              (value, thrown) -> {
-                if (thrown != null && Cause.of(thrown) != Cause.FAILED) {
-                  lease.keep();
-                }
-              });
+          result.whenComplete((value, thrown) -> {
+            if (thrown != null && Cause.of(thrown) != Cause.FAILED) {
+              lease.keep();
+            }
+          });
     }
     result = null;
     isUndone = false;
@@ -210,13 +209,12 @@ final class Uncommitted implements TransactionSynchronization {
     boolean mayHaveEffect = isCommitted || Thread.currentThread().isInterrupted();
     if (!result.isDone()) {
       var unused =
-          result.handle(
-              (value, thrown) ->
-                  isCommitted && thrown == null
-                      ? lease
-                          .recordAsync(Codec.raw(), payloadOf(value))
-                          .exceptionally(this::notRecorded)
-                      : lease.endAsync(causeOf(thrown, mayHaveEffect)));
+          result.handle((value, thrown) ->
+              isCommitted && thrown == null
+                  ? lease
+                      .recordAsync(Codec.raw(), payloadOf(value))
+                      .exceptionally(this::notRecorded)
+                  : lease.endAsync(causeOf(thrown, mayHaveEffect)));
     } else if (isCommitted && !result.isCompletedExceptionally()) {
       record(false);
     } else {

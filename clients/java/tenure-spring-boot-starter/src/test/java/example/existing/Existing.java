@@ -52,12 +52,11 @@ public class Existing {
   @Bean
   IdempotencyFilterCustomizer stablePrincipal() {
     return filter ->
-        filter.principal(
-            request ->
-                request.getUserPrincipal() instanceof Authentication user
-                        && user.getPrincipal() instanceof Account account
-                    ? account.id()
-                    : null);
+        filter.principal(request ->
+            request.getUserPrincipal() instanceof Authentication user
+                    && user.getPrincipal() instanceof Account account
+                ? account.id()
+                : null);
   }
 
   /** Authenticates {@code X-User: ID LOGIN}, at the position of Spring Security's filters. */

@@ -320,12 +320,11 @@ public class Handlers {
   void slowContext(HttpServletRequest request, HttpServletResponse response) throws IOException {
     AsyncContext context = ran(request.startAsync());
     PrintWriter body = response.getWriter();
-    waiting.add(
-        () -> {
-          response.setStatus(201);
-          body.print("paid");
-          context.complete();
-        });
+    waiting.add(() -> {
+      response.setStatus(201);
+      body.print("paid");
+      context.complete();
+    });
   }
 
   @PutMapping("/orders/{id}/pay")

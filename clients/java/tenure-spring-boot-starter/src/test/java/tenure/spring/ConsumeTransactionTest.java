@@ -46,10 +46,9 @@ final class ConsumeTransactionTest extends InStore {
   void anOpenTransactionIsRefusedBeforeTheAcquire() {
     assertRefused(() -> purchases.write(this::consumeWithReceipt));
     assertRefused(() -> new TransactionTemplate(manager).execute(status -> consumeWithReceipt()));
-    purchases.write(
-        () ->
-            assertThat(client.async().consume(name, lease -> completedFuture(null)))
-                .isCompletedExceptionally());
+    purchases.write(() ->
+        assertThat(client.async().consume(name, lease -> completedFuture(null)))
+            .isCompletedExceptionally());
   }
 
   @Test
@@ -65,14 +64,13 @@ final class ConsumeTransactionTest extends InStore {
   @Test
   void aReceiptWhoseTransactionIsStillOpenFailsTheCall() {
     var open = new AtomicReference<TransactionStatus>();
-    assertThatThrownBy(
-            () ->
-                client.consume(
-                    name,
-                    lease -> {
-                      open.set(manager.getTransaction(null));
-                      insert(lease);
-                    }))
+    assertThatThrownBy(() ->
+            client.consume(
+                name,
+                lease -> {
+                  open.set(manager.getTransaction(null));
+                  insert(lease);
+                }))
         .isInstanceOf(ReceiptException.class)
         .hasMessageContaining("still open");
     manager.commit(open.get());

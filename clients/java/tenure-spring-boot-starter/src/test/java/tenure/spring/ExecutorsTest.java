@@ -62,13 +62,12 @@ final class ExecutorsTest {
         .withBean("taskExecutor", Draining.class, () -> executor)
         .withBean(Jobs.class)
         .withUserConfiguration(Asynchronous.class)
-        .run(
-            context -> {
-              executor.execute(executor.destroyed::join);
-              for (int i = 0; i < 10; i++) {
-                context.getBean(Jobs.class).run(UUID.randomUUID(), runs::incrementAndGet);
-              }
-            });
+        .run(context -> {
+          executor.execute(executor.destroyed::join);
+          for (int i = 0; i < 10; i++) {
+            context.getBean(Jobs.class).run(UUID.randomUUID(), runs::incrementAndGet);
+          }
+        });
     assertThat(runs).hasValue(10);
   }
 
@@ -81,12 +80,11 @@ final class ExecutorsTest {
     application
         .withBean(TenureCustomizer.class, () -> client -> client.executor(neverRun -> {}))
         .withBean(Jobs.class)
-        .run(
-            context -> {
-              Jobs jobs = context.getBean(Jobs.class);
-              transaction.executeWithoutResult(status -> jobs.run(id, runs::incrementAndGet));
-              jobs.run(id, runs::incrementAndGet);
-            });
+        .run(context -> {
+          Jobs jobs = context.getBean(Jobs.class);
+          transaction.executeWithoutResult(status -> jobs.run(id, runs::incrementAndGet));
+          jobs.run(id, runs::incrementAndGet);
+        });
     assertThat(runs).hasValue(1);
   }
 }

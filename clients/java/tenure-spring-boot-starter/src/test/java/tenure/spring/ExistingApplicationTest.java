@@ -91,22 +91,19 @@ final class ExistingApplicationTest extends InStore {
             .get(0);
     application
         .withInitializer(context -> context.getEnvironment().getPropertySources().addLast(setup))
-        .run(
-            context -> {
-              var filter = context.getBean(IdempotencyFilter.class);
-              for (String excluded : List.of("/login", "/login?next=/", "/auth/token/refresh")) {
-                assertThat(send(filter, post(excluded, "ada"), SAYS_IF_PROTECTED))
-                    .isEqualTo("200 false");
-              }
-              assertThat(log).doesNotContain("allow-anonymous", "ignored");
-              assertThat(send(filter, post("/signup", null), SAYS_IF_PROTECTED))
-                  .isEqualTo("200 false");
-              assertThat(send(filter, post("/signup", ""), SAYS_IF_PROTECTED))
-                  .isEqualTo("200 false");
-              assertThat(log).containsOnlyOnce("allow-anonymous").contains("POST /signup");
-              assertThat(send(filter, post("/login/audit", "ada"), SAYS_IF_PROTECTED))
-                  .isEqualTo("200 true");
-            });
+        .run(context -> {
+          var filter = context.getBean(IdempotencyFilter.class);
+          for (String excluded : List.of("/login", "/login?next=/", "/auth/token/refresh")) {
+            assertThat(send(filter, post(excluded, "ada"), SAYS_IF_PROTECTED))
+                .isEqualTo("200 false");
+          }
+          assertThat(log).doesNotContain("allow-anonymous", "ignored");
+          assertThat(send(filter, post("/signup", null), SAYS_IF_PROTECTED)).isEqualTo("200 false");
+          assertThat(send(filter, post("/signup", ""), SAYS_IF_PROTECTED)).isEqualTo("200 false");
+          assertThat(log).containsOnlyOnce("allow-anonymous").contains("POST /signup");
+          assertThat(send(filter, post("/login/audit", "ada"), SAYS_IF_PROTECTED))
+              .isEqualTo("200 true");
+        });
   }
 
   @Test
@@ -123,10 +120,9 @@ final class ExistingApplicationTest extends InStore {
     assertThat(send(lenient.tenant(request -> "").build(), post("/", "ada"), null))
         .contains("no_principal");
 
-    lenient.principal(
-        request -> {
-          throw new IllegalStateException("the session store is down");
-        });
+    lenient.principal(request -> {
+      throw new IllegalStateException("the session store is down");
+    });
     assertThatThrownBy(() -> send(lenient.build(), post("/", null), null))
         .hasMessage("the session store is down");
     assertThat(send(lenient.exclude(List.of("/*")).build(), post("/", null), SAYS_IF_PROTECTED))
@@ -184,14 +180,12 @@ final class ExistingApplicationTest extends InStore {
           note.run(first);
           // A call that may wait reports each of its acquires to the listener.
           Tenure racing =
-              InShop.CLUSTER.client(
-                  settings ->
-                      settings.listener(
-                          event -> {
-                            if (fingerprints.size() == 1 && client.get(name).isPresent()) {
-                              first.release();
-                            }
-                          }));
+              InShop.CLUSTER.client(settings ->
+                  settings.listener(event -> {
+                    if (fingerprints.size() == 1 && client.get(name).isPresent()) {
+                      first.release();
+                    }
+                  }));
           var second = filter(racing).receipt(false).waitUpTo(Duration.ofMillis(1)).build();
           return threads.submit(() -> send(second, post("/items", null), note)).get();
         });
@@ -217,25 +211,24 @@ final class ExistingApplicationTest extends InStore {
                         ((JpaTransactionManager) manager).getEntityManagerFactory())
                     : new JdbcTransactionManager(pool))
         .withPropertyValues("tenure.idempotency.service=shop", "tenure.idempotency.receipt=true")
-        .run(
-            context -> {
-              var bean = context.getBean(PlatformTransactionManager.class);
-              assertThat(bean)
-                  .isInstanceOf(isJpa ? JpaTransactionManager.class : JdbcTransactionManager.class);
-              var template = new TransactionTemplate(bean);
-              template.setIsolationLevel(TransactionDefinition.ISOLATION_SERIALIZABLE);
-              Action<Object, Exception> handler = lease -> template.execute(status -> "paid");
-              var filter = filter(client).transactionManager(() -> bean);
-              var serializable =
-                  ReceiptOptions.defaults().isolation(TransactionDefinition.ISOLATION_SERIALIZABLE);
-              handler.run(null);
-              assertThat(send(filter.receiptOptions(serializable).build(), request(key), handler))
-                  .isEqualTo("200 paid");
+        .run(context -> {
+          var bean = context.getBean(PlatformTransactionManager.class);
+          assertThat(bean)
+              .isInstanceOf(isJpa ? JpaTransactionManager.class : JdbcTransactionManager.class);
+          var template = new TransactionTemplate(bean);
+          template.setIsolationLevel(TransactionDefinition.ISOLATION_SERIALIZABLE);
+          Action<Object, Exception> handler = lease -> template.execute(status -> "paid");
+          var filter = filter(client).transactionManager(() -> bean);
+          var serializable =
+              ReceiptOptions.defaults().isolation(TransactionDefinition.ISOLATION_SERIALIZABLE);
+          handler.run(null);
+          assertThat(send(filter.receiptOptions(serializable).build(), request(key), handler))
+              .isEqualTo("200 paid");
 
-              filter.receiptOptions(ReceiptOptions.defaults());
-              assertThatThrownBy(() -> send(filter.build(), request(key + 1), handler))
-                  .hasMessageContaining("needs the isolation level SERIALIZABLE");
-            });
+          filter.receiptOptions(ReceiptOptions.defaults());
+          assertThatThrownBy(() -> send(filter.build(), request(key + 1), handler))
+              .hasMessageContaining("needs the isolation level SERIALIZABLE");
+        });
   }
 
   @Test
@@ -252,12 +245,11 @@ final class ExistingApplicationTest extends InStore {
     application
         .withBean(PlatformTransactionManager.class, () -> new JdbcTransactionManager(pool))
         .withPropertyValues("tenure.idempotency.service=shop", "tenure.idempotency.receipt=true")
-        .run(
-            context -> {
-              var proxies = new ProxyFactory(context.getBean(PlatformTransactionManager.class));
-              proxies.setProxyTargetClass(true);
-              assertThat(proxies.getProxy()).isInstanceOf(JdbcTransactionManager.class);
-            });
+        .run(context -> {
+          var proxies = new ProxyFactory(context.getBean(PlatformTransactionManager.class));
+          proxies.setProxyTargetClass(true);
+          assertThat(proxies.getProxy()).isInstanceOf(JdbcTransactionManager.class);
+        });
   }
 
   @RestController
@@ -306,20 +298,19 @@ final class ExistingApplicationTest extends InStore {
         .withBean(RequestMappingHandlerMapping.class)
         .withBean(Annotated.class)
         .withPropertyValues("tenure.idempotency.service=shop")
-        .run(
-            context -> {
-              var response = new MockHttpServletResponse();
-              context
-                  .getBean(EndpointFilter.class)
-                  .doFilter(
-                      post("/annotated", "ada"),
-                      response,
-                      (request, held) -> {
-                        assertThat(entities.isJoinedToTransaction()).isTrue();
-                        entities.find(Purchase.class, id).cents = 7;
-                      });
-              assertThat(response.getStatus()).isEqualTo(200);
-            });
+        .run(context -> {
+          var response = new MockHttpServletResponse();
+          context
+              .getBean(EndpointFilter.class)
+              .doFilter(
+                  post("/annotated", "ada"),
+                  response,
+                  (request, held) -> {
+                    assertThat(entities.isJoinedToTransaction()).isTrue();
+                    entities.find(Purchase.class, id).cents = 7;
+                  });
+          assertThat(response.getStatus()).isEqualTo(200);
+        });
     assertThat(entities.find(Purchase.class, id).cents).isEqualTo(100);
   }
 

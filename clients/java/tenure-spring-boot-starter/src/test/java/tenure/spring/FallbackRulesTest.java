@@ -76,16 +76,15 @@ final class FallbackRulesTest extends InStore {
   private void occupyTheOnlySlot() {
     CompletableFuture<Void> isRunning = new CompletableFuture<>();
     var unused =
-        threads.submit(
-            () ->
-                send(
-                    filter,
-                    request(key),
-                    lease -> {
-                      isRunning.complete(null);
-                      firstMayEnd.await();
-                      return "";
-                    }));
+        threads.submit(() ->
+            send(
+                filter,
+                request(key),
+                lease -> {
+                  isRunning.complete(null);
+                  firstMayEnd.await();
+                  return "";
+                }));
     isRunning.join();
   }
 
@@ -93,11 +92,10 @@ final class FallbackRulesTest extends InStore {
   private Future<String> sendBeyondTheLimit(IdempotencyFilter to, String name) {
     CompletableFuture<Thread> sender = new CompletableFuture<>();
     Future<String> response =
-        threads.submit(
-            () -> {
-              sender.complete(Thread.currentThread());
-              return send(to, request(name), Lease::isFallback);
-            });
+        threads.submit(() -> {
+          sender.complete(Thread.currentThread());
+          return send(to, request(name), Lease::isFallback);
+        });
     await()
         .forever()
         .until(() -> response.isDone() || sender.join().getState() == Thread.State.WAITING);
@@ -123,10 +121,9 @@ final class FallbackRulesTest extends InStore {
     firstMayEnd.countDown();
     await()
         .forever()
-        .until(
-            () ->
-                client.get(filter.nameOf("ada", key + 2)).orElseThrow()
-                    instanceof StoredRecord.Complete);
+        .until(() ->
+            client.get(filter.nameOf("ada", key + 2)).orElseThrow()
+                instanceof StoredRecord.Complete);
   }
 
   @Test
@@ -167,11 +164,10 @@ final class FallbackRulesTest extends InStore {
               await()
                   .pollInSameThread()
                   .forever()
-                  .until(
-                      () ->
-                          catchThrowable(
-                                  () -> patient.once(Name.of("late", key), UNJOINED, inner -> {}))
-                              == null);
+                  .until(() ->
+                      catchThrowable(
+                              () -> patient.once(Name.of("late", key), UNJOINED, inner -> {}))
+                          == null);
               return "sent";
             });
     assertThat(response).isEqualTo("200 sent");

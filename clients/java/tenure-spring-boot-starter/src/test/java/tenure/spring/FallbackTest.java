@@ -64,10 +64,8 @@ final class FallbackTest extends InStore {
               lease.check();
               assertThatThrownBy(lease::token).isInstanceOf(UnavailableException.class);
               assertThatThrownBy(lease::release).isInstanceOf(UnavailableException.class);
-              assertThatThrownBy(
-                      () ->
-                          client.once(
-                              Name.of("mail", key), Options.defaults().join(false), mail -> {}))
+              assertThatThrownBy(() ->
+                      client.once(Name.of("mail", key), Options.defaults().join(false), mail -> {}))
                   .hasMessageContaining("storage_full");
               // The limit is 1, and nested calls do not count.
               return lease.transaction(
@@ -117,11 +115,10 @@ final class FallbackTest extends InStore {
     Duration timeout = code.equals("no_leader") ? Duration.ofMillis(200) : LONG;
     try {
       var filter =
-          filter(
-              settings ->
-                  settings
-                      .endpoints("127.0.0.1:" + node.getAddress().getPort())
-                      .fallbackTimeout(timeout));
+          filter(settings ->
+              settings
+                  .endpoints("127.0.0.1:" + node.getAddress().getPort())
+                  .fallbackTimeout(timeout));
       assertThat(buy(filter, key)).contains(expected);
     } finally {
       node.stop(0);
@@ -196,11 +193,10 @@ final class FallbackTest extends InStore {
     outage();
     Supplier<Long> call = () -> purchases.once(key, ORDER, () -> purchases.add(key));
     var caller = new TransactionTemplate(manager);
-    caller.executeWithoutResult(
-        status -> {
-          assertThat(call.get()).isPositive();
-          status.setRollbackOnly();
-        });
+    caller.executeWithoutResult(status -> {
+      assertThat(call.get()).isPositive();
+      status.setRollbackOnly();
+    });
     Long first = caller.execute(status -> call.get());
     assertThat(call.get()).isEqualTo(first);
     assertThat(rows()).isOne();

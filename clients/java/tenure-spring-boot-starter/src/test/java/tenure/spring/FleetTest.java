@@ -109,16 +109,15 @@ final class FleetTest {
           .isGreaterThan(Worker.PERIOD_MS - 5);
     }
     assertThat(runs.keySet()).isEqualTo(results.keySet());
-    runs.forEach(
-        (key, effects) -> {
-          assertThat(effects.subList(1, effects.size()))
-              .as("further effects")
-              .allMatch(Effect::mayHaveRun);
-          assertThat(results.get(key))
-              .as("results of %s", effects)
-              .singleElement()
-              .isIn(effects.stream().map(Effect::token).toList());
-        });
+    runs.forEach((key, effects) -> {
+      assertThat(effects.subList(1, effects.size()))
+          .as("further effects")
+          .allMatch(Effect::mayHaveRun);
+      assertThat(results.get(key))
+          .as("results of %s", effects)
+          .singleElement()
+          .isIn(effects.stream().map(Effect::token).toList());
+    });
     WRAPPERS.forEach(wrapper -> assertThat(runs.get(wrapper + "-hung")).hasSizeGreaterThan(1));
   }
 
@@ -170,10 +169,9 @@ final class FleetTest {
   private void awaitProgress() throws IOException {
     int keysBefore = results.size();
     long jobsBefore = jobs();
-    until(
-        () ->
-            results.size() >= Math.min(MAX_KEYS, keysBefore + KEYS_IN_EACH_PHASE)
-                && jobs() >= jobsBefore + 3);
+    until(() ->
+        results.size() >= Math.min(MAX_KEYS, keysBefore + KEYS_IN_EACH_PHASE)
+            && jobs() >= jobsBefore + 3);
   }
 
   private void sendDuplicates() {
@@ -190,16 +188,15 @@ final class FleetTest {
    * result.
    */
   private void deliver(String wrapper, String key) {
-    until(
-        () -> {
-          var calls = ports.values().stream().map(port -> post(port, wrapper, key, false)).toList();
-          List<Long> tokens =
-              calls.stream().map(CompletableFuture::join).filter(Objects::nonNull).toList();
-          if (!tokens.isEmpty()) {
-            results.computeIfAbsent(key, absent -> ConcurrentHashMap.newKeySet()).addAll(tokens);
-          }
-          return tokens.size() == calls.size();
-        });
+    until(() -> {
+      var calls = ports.values().stream().map(port -> post(port, wrapper, key, false)).toList();
+      List<Long> tokens =
+          calls.stream().map(CompletableFuture::join).filter(Objects::nonNull).toList();
+      if (!tokens.isEmpty()) {
+        results.computeIfAbsent(key, absent -> ConcurrentHashMap.newKeySet()).addAll(tokens);
+      }
+      return tokens.size() == calls.size();
+    });
   }
 
   /** Gives null for any answer but a recorded result. */
@@ -209,13 +206,12 @@ final class FleetTest {
             .headers("Idempotency-Key", key, "X-Hang", Boolean.toString(hangs))
             .POST(HttpRequest.BodyPublishers.noBody());
     return http.sendAsync(request.build(), HttpResponse.BodyHandlers.ofString())
-        .handle(
-            (response, error) ->
-                error == null
-                        && response.statusCode() == 200
-                        && response.headers().firstValue("Idempotency-Recorded").isEmpty()
-                    ? Long.valueOf(response.body())
-                    : null);
+        .handle((response, error) ->
+            error == null
+                    && response.statusCode() == 200
+                    && response.headers().firstValue("Idempotency-Recorded").isEmpty()
+                ? Long.valueOf(response.body())
+                : null);
   }
 
   private static void until(Callable<Boolean> condition) {

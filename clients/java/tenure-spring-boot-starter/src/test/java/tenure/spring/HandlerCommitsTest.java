@@ -149,13 +149,11 @@ final class HandlerCommitsTest extends InTransactions {
     outer.setPropagationBehaviorName("PROPAGATION_" + propagation);
     Runnable handler =
         () -> {
-          assertThatThrownBy(
-                  () ->
-                      outer.executeWithoutResult(
-                          status -> {
-                            insert();
-                            rollBack(this::insert);
-                          }))
+          assertThatThrownBy(() ->
+                  outer.executeWithoutResult(status -> {
+                    insert();
+                    rollBack(this::insert);
+                  }))
               .isInstanceOf(UnexpectedRollbackException.class);
           commit(this::insert);
         };

@@ -140,11 +140,10 @@ final class IdempotentTest extends InShop {
     assertThatThrownBy(() -> actions.optional(key, Double.NaN))
         .isInstanceOf(ResultNotEncodableException.class);
     assertThatThrownBy(() -> actions.optional(key, 1)).isInstanceOf(NoResultException.class);
-    transaction.executeWithoutResult(
-        status -> {
-          actions.optional(key + 2, Double.NaN);
-          orders.place(order);
-        });
+    transaction.executeWithoutResult(status -> {
+      actions.optional(key + 2, Double.NaN);
+      orders.place(order);
+    });
     assertThat(orders.rows(order)).isOne();
     assertThat(state(ofOrder)).isEqualTo(State.COMPLETE);
     assertThatThrownBy(() -> actions.optional(key + 2, 1)).isInstanceOf(NoResultException.class);
@@ -171,11 +170,10 @@ final class IdempotentTest extends InShop {
 
   @Test
   void itCompletesAfterTheCommitOfItsCaller() {
-    transaction.executeWithoutResult(
-        status -> {
-          assertThat(orders.place(order)).isEqualTo(orders.place(order));
-          assertThat(state(ofOrder)).isEqualTo(State.HELD);
-        });
+    transaction.executeWithoutResult(status -> {
+      assertThat(orders.place(order)).isEqualTo(orders.place(order));
+      assertThat(state(ofOrder)).isEqualTo(State.HELD);
+    });
     assertThat(state(ofOrder)).isEqualTo(State.COMPLETE);
     assertThat(orders.rows(order)).isOne();
   }
@@ -189,11 +187,10 @@ final class IdempotentTest extends InShop {
 
   @Test
   void aRollbackAfterTheMethodReturnedLeavesATrace() {
-    transaction.executeWithoutResult(
-        status -> {
-          orders.place(order);
-          status.setRollbackOnly();
-        });
+    transaction.executeWithoutResult(status -> {
+      orders.place(order);
+      status.setRollbackOnly();
+    });
     assertThat(state(ofOrder)).isEqualTo(State.ABANDONED);
     orders.place(order);
     assertThat(orders.rows(order)).isOne();
@@ -213,13 +210,12 @@ final class IdempotentTest extends InShop {
   @Test
   void onlyARollbackToAnEarlierSavepointUndoesIt() {
     Order other = new Order(IDS.incrementAndGet(), 1);
-    transaction.executeWithoutResult(
-        status -> {
-          orders.place(other);
-          Object savepoint = status.createSavepoint();
-          orders.place(order);
-          status.rollbackToSavepoint(savepoint);
-        });
+    transaction.executeWithoutResult(status -> {
+      orders.place(other);
+      Object savepoint = status.createSavepoint();
+      orders.place(order);
+      status.rollbackToSavepoint(savepoint);
+    });
     assertThat(state(Name.of("orders", other.id()))).isEqualTo(State.COMPLETE);
     assertThat(state(ofOrder)).isEqualTo(State.ABANDONED);
   }
@@ -234,12 +230,11 @@ final class IdempotentTest extends InShop {
   @Test
   void itRunsAgainAfterAnErrorInTheSameTransaction() throws Exception {
     transaction.execute(
-        inside(
-            () -> {
-              assertThatThrownBy(() -> actions.plain(key, throwing(new IOException())))
-                  .isInstanceOf(IOException.class);
-              return actions.plain(key, () -> List.of(order));
-            }));
+        inside(() -> {
+          assertThatThrownBy(() -> actions.plain(key, throwing(new IOException())))
+              .isInstanceOf(IOException.class);
+          return actions.plain(key, () -> List.of(order));
+        }));
     assertThat(actions.plain(key, never())).containsExactly(order);
   }
 
@@ -287,14 +282,13 @@ final class IdempotentTest extends InShop {
   void itDoesNotRunAgainInTheTransactionOfACallThatMayHaveRun(
       Class<? extends Exception> first, State ending) throws Exception {
     Exception error = first.getConstructor().newInstance();
-    transaction.executeWithoutResult(
-        status -> {
-          assertThatThrownBy(() -> actions.plain(key, throwing(error))).isSameAs(error);
-          assertThatThrownBy(() -> actions.plain(key, never()))
-              .isInstanceOf(UnsureException.class)
-              .hasCause(error);
-          status.setRollbackOnly();
-        });
+    transaction.executeWithoutResult(status -> {
+      assertThatThrownBy(() -> actions.plain(key, throwing(error))).isSameAs(error);
+      assertThatThrownBy(() -> actions.plain(key, never()))
+          .isInstanceOf(UnsureException.class)
+          .hasCause(error);
+      status.setRollbackOnly();
+    });
     assertThat(state(ofAction)).isEqualTo(ending);
   }
 
@@ -332,21 +326,19 @@ final class IdempotentTest extends InShop {
   void aCallAfterARollbackToASavepointIsTold() {
     List<Boolean> told = new ArrayList<>();
     var call =
-        inside(
-            () ->
-                actions.plain(
-                    key,
-                    () -> {
-                      told.add(CurrentLease.get().mayHaveRun());
-                      return List.of(order);
-                    }));
-    transaction.executeWithoutResult(
-        status -> {
-          Object savepoint = status.createSavepoint();
-          call.doInTransaction(status);
-          status.rollbackToSavepoint(savepoint);
-          call.doInTransaction(status);
-        });
+        inside(() ->
+            actions.plain(
+                key,
+                () -> {
+                  told.add(CurrentLease.get().mayHaveRun());
+                  return List.of(order);
+                }));
+    transaction.executeWithoutResult(status -> {
+      Object savepoint = status.createSavepoint();
+      call.doInTransaction(status);
+      status.rollbackToSavepoint(savepoint);
+      call.doInTransaction(status);
+    });
     assertThat(told).containsExactly(false, true);
     assertThat(state(ofAction)).isEqualTo(State.COMPLETE);
   }

@@ -51,11 +51,10 @@ public abstract class InShop {
   static State state(Tenure client, Name name) {
     return client
         .get(name)
-        .map(
-            found ->
-                found instanceof StoredRecord.Held held
-                    ? (held.leaseLeft().isZero() ? State.ABANDONED : State.HELD)
-                    : State.COMPLETE)
+        .map(found ->
+            found instanceof StoredRecord.Held held
+                ? (held.leaseLeft().isZero() ? State.ABANDONED : State.HELD)
+                : State.COMPLETE)
         .orElse(State.ABSENT);
   }
 }

@@ -47,13 +47,11 @@ abstract class InTransactions extends InStore {
   }
 
   void rollBack(Runnable work) {
-    assertThatThrownBy(
-            () ->
-                commit(
-                    () -> {
-                      work.run();
-                      throw new ArithmeticException();
-                    }))
+    assertThatThrownBy(() ->
+            commit(() -> {
+              work.run();
+              throw new ArithmeticException();
+            }))
         .isInstanceOf(ArithmeticException.class);
   }
 

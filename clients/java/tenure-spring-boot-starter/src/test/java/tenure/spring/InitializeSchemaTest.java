@@ -136,11 +136,8 @@ final class InitializeSchemaTest {
         .run(context -> assertThat(context).getFailure().hasMessageContaining("could not create"));
     plain
         .withPropertyValues("tenure.initialize-schema=sometimes")
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .hasStackTraceContaining("tenure.initialize-schema"));
+        .run(context ->
+            assertThat(context).getFailure().hasStackTraceContaining("tenure.initialize-schema"));
   }
 
   @ParameterizedTest

@@ -120,11 +120,10 @@ final class JdbcReceiptTest {
   void theFallbacksReadDoesNotWaitForAWriter() throws Exception {
     Callable<Optional<Replay>> read =
         () -> CLIENT.fallback().find(name, null, database, ReceiptOptions.defaults());
-    underLease(
-        connection -> {
-          assertThat(threads.submit(read).get(30, TimeUnit.SECONDS)).isEmpty();
-          return 7;
-        });
+    underLease(connection -> {
+      assertThat(threads.submit(read).get(30, TimeUnit.SECONDS)).isEmpty();
+      return 7;
+    });
     assertThat(read.call().orElseThrow().value(Codec.json(Integer.class))).isEqualTo(7);
   }
 
@@ -158,12 +157,10 @@ final class JdbcReceiptTest {
               statement.complete(connection.createStatement());
               throw new IOException();
             };
-        assertThatThrownBy(
-                () ->
-                    CLIENT.once(
-                        name,
-                        lease ->
-                            lease.transaction(source, Codec.json(Integer.class), unguarded, body)))
+        assertThatThrownBy(() ->
+                CLIENT.once(
+                    name,
+                    lease -> lease.transaction(source, Codec.json(Integer.class), unguarded, body)))
             .isInstanceOf(IOException.class);
         try (Connection next = source.getConnection()) {
           assertThat(given.join()).hasSameClassAs(next);
@@ -215,13 +212,12 @@ final class JdbcReceiptTest {
                   .until(
                       () -> db.queryForList(running, Long.class, sleep), found -> !found.isEmpty())
                   .get(0);
-          threads.execute(
-              () -> {
-                await().forever().until(connection::isClosed);
-                db.execute(
-                    (isPostgresql ? "select pg_cancel_backend(%s)" : "kill query %s")
-                        .formatted(session));
-              });
+          threads.execute(() -> {
+            await().forever().until(connection::isClosed);
+            db.execute(
+                (isPostgresql ? "select pg_cancel_backend(%s)" : "kill query %s")
+                    .formatted(session));
+          });
           return 1;
         };
     assertThatThrownBy(() -> underLease(body)).hasMessageContaining("did not wait for");
@@ -231,13 +227,11 @@ final class JdbcReceiptTest {
   @Test
   void aBodyThatContinuesAfterTheDatabaseRolledBackWritesNothing() {
     // MySQL does this to the victim of a deadlock.
-    assertThatThrownBy(
-            () ->
-                underLease(
-                    connection -> {
-                      db.execute("rollback");
-                      return db.update(insert);
-                    }))
+    assertThatThrownBy(() ->
+            underLease(connection -> {
+              db.execute("rollback");
+              return db.update(insert);
+            }))
         .hasMessageContaining("the receipt is gone");
     assertThat(rows()).isZero();
   }

@@ -59,29 +59,25 @@ final class KeepAliveSetupTest {
 
   @Test
   void aJobKeepsItsScopeAndItsToken() {
-    application.run(
-        context -> {
-          Tenure client = context.getBean(Tenure.class);
-          var locks = context.getBean(TenureLockProvider.class);
-          long[] tokens = new long[2];
-          context
-              .getBean(Jobs.class)
-              .run(
-                  () -> {
-                    tokens[0] = locks.current("invoices").token();
-                    var record = client.get(Name.of("billing", "invoices")).orElseThrow();
-                    tokens[1] = ((StoredRecord.Held) record).token();
-                  });
-          assertThat(tokens[0]).isPositive().isEqualTo(tokens[1]);
-        });
+    application.run(context -> {
+      Tenure client = context.getBean(Tenure.class);
+      var locks = context.getBean(TenureLockProvider.class);
+      long[] tokens = new long[2];
+      context
+          .getBean(Jobs.class)
+          .run(() -> {
+            tokens[0] = locks.current("invoices").token();
+            var record = client.get(Name.of("billing", "invoices")).orElseThrow();
+            tokens[1] = ((StoredRecord.Held) record).token();
+          });
+      assertThat(tokens[0]).isPositive().isEqualTo(tokens[1]);
+    });
   }
 
   @Test
   void jobsGoThroughTheKeepAlive() {
-    application.run(
-        context ->
-            assertThatThrownBy(context.getBean(Jobs.class)::runBriefly)
-                .hasMessageContaining(
-                    "KeepAliveLockProvider with lockAtMostFor shorter than PT30S"));
+    application.run(context ->
+        assertThatThrownBy(context.getBean(Jobs.class)::runBriefly)
+            .hasMessageContaining("KeepAliveLockProvider with lockAtMostFor shorter than PT30S"));
   }
 }

@@ -56,12 +56,11 @@ final class KeptManagerTest extends InStore {
         .withPropertyValues(
             "tenure.endpoints=" + InShop.CLUSTER.endpoints().get(0),
             "tenure.idempotency.receipt=true")
-        .run(
-            context -> {
-              writeAndRollBack(kept);
-              writeAndRollBack(context.getBean(PlatformTransactionManager.class));
-              assertThat(rows()).isZero();
-            });
+        .run(context -> {
+          writeAndRollBack(kept);
+          writeAndRollBack(context.getBean(PlatformTransactionManager.class));
+          assertThat(rows()).isZero();
+        });
   }
 
   @Test
@@ -73,15 +72,14 @@ final class KeptManagerTest extends InStore {
         .withPropertyValues(
             "tenure.endpoints=" + InShop.CLUSTER.endpoints().get(0),
             "tenure.idempotency.receipt=true")
-        .run(
-            context -> {
-              var bean = context.getBean(PlatformTransactionManager.class);
-              var filter = filter(client).transactionManager(() -> bean).build();
-              var template = new TransactionTemplate(kept);
-              assertThatThrownBy(
-                      () -> send(filter, request(key), lease -> template.execute(status -> 1)))
-                  .hasMessageContaining("inject the bean");
-            });
+        .run(context -> {
+          var bean = context.getBean(PlatformTransactionManager.class);
+          var filter = filter(client).transactionManager(() -> bean).build();
+          var template = new TransactionTemplate(kept);
+          assertThatThrownBy(
+                  () -> send(filter, request(key), lease -> template.execute(status -> 1)))
+              .hasMessageContaining("inject the bean");
+        });
   }
 
   @Test
@@ -94,26 +92,21 @@ final class KeptManagerTest extends InStore {
             () -> SharedEntityManagerCreator.createSharedEntityManager(factory))
         .withBean(Purchases.class)
         .withPropertyValues("tenure.endpoints=" + InShop.CLUSTER.endpoints().get(0))
-        .run(
-            context -> {
-              var template =
-                  new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
-              template.setIsolationLevel(TransactionDefinition.ISOLATION_SERIALIZABLE);
-              Purchases service = context.getBean(Purchases.class);
-              assertThatThrownBy(
-                      () ->
-                          service.once(
-                              key, new Purchases.Order(1), () -> template.execute(status -> 1L)))
-                  .hasMessageContaining("SERIALIZABLE");
-            });
+        .run(context -> {
+          var template = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+          template.setIsolationLevel(TransactionDefinition.ISOLATION_SERIALIZABLE);
+          Purchases service = context.getBean(Purchases.class);
+          assertThatThrownBy(() ->
+                  service.once(key, new Purchases.Order(1), () -> template.execute(status -> 1L)))
+              .hasMessageContaining("SERIALIZABLE");
+        });
   }
 
   private void writeAndRollBack(PlatformTransactionManager with) {
     new TransactionTemplate(with)
-        .executeWithoutResult(
-            status -> {
-              db.update("insert into purchase (name, cents) values (?, 1)", key);
-              status.setRollbackOnly();
-            });
+        .executeWithoutResult(status -> {
+          db.update("insert into purchase (name, cents) values (?, 1)", key);
+          status.setRollbackOnly();
+        });
   }
 }

@@ -77,11 +77,10 @@ final class LoadedEntitiesTest extends InTransactions {
   }
 
   private void depositElsewhere(Class<? extends Account> type) {
-    elsewhere(
-        () -> {
-          locked(() -> commit(() -> find(type).balance++));
-          return null;
-        });
+    elsewhere(() -> {
+      locked(() -> commit(() -> find(type).balance++));
+      return null;
+    });
   }
 
   /** Loads the account, which another holder of the lock then changes. */
@@ -121,11 +120,10 @@ final class LoadedEntitiesTest extends InTransactions {
     assertRefused(
         type,
         () ->
-            commit(
-                () -> {
-                  stale(type);
-                  locked(() -> find(type).balance += 10);
-                }));
+            commit(() -> {
+              stale(type);
+              locked(() -> find(type).balance += 10);
+            }));
     assertThat(find(type).balance).isEqualTo(1);
   }
 
@@ -134,11 +132,10 @@ final class LoadedEntitiesTest extends InTransactions {
     create(new Plain());
     String query = "from bank_plain where id = '" + key + "'";
     Runnable deposit = () -> entities.createQuery(query, Plain.class).getSingleResult().balance++;
-    inView(
-        () -> {
-          stale(Plain.class);
-          assertRefused(Plain.class, () -> locked(() -> commit(deposit)));
-        });
+    inView(() -> {
+      stale(Plain.class);
+      assertRefused(Plain.class, () -> locked(() -> commit(deposit)));
+    });
   }
 
   @Test
@@ -157,13 +154,11 @@ final class LoadedEntitiesTest extends InTransactions {
   void aStaleDepositIsRefusedOnMariadb() {
     useBank("mariadb");
     create(new Plain());
-    assertThatThrownBy(
-            () ->
-                commit(
-                    () -> {
-                      Plain account = stale(Plain.class);
-                      locked(() -> account.balance += 10);
-                    }))
+    assertThatThrownBy(() ->
+            commit(() -> {
+              Plain account = stale(Plain.class);
+              locked(() -> account.balance += 10);
+            }))
         .isInstanceOf(StaleSnapshotException.class);
     assertThat(find(Plain.class).balance).isEqualTo(1);
   }
@@ -174,22 +169,20 @@ final class LoadedEntitiesTest extends InTransactions {
     assertRefused(
         Plain.class,
         () ->
-            commit(
-                () -> {
-                  Plain empty = stale(Plain.class);
-                  locked(() -> entities.remove(empty));
-                }));
+            commit(() -> {
+              Plain empty = stale(Plain.class);
+              locked(() -> entities.remove(empty));
+            }));
   }
 
   @Test
   void anUnchangedRowIsRemoved() {
     commit(this::persistDetailed);
-    commit(
-        () -> {
-          Detailed account = find(Detailed.class);
-          Plain reference = account.parent;
-          locked(() -> List.of(account, reference).forEach(entities::remove));
-        });
+    commit(() -> {
+      Detailed account = find(Detailed.class);
+      Plain reference = account.parent;
+      locked(() -> List.of(account, reference).forEach(entities::remove));
+    });
     assertThat(find(Plain.class)).isNull();
   }
 
@@ -254,11 +247,10 @@ final class LoadedEntitiesTest extends InTransactions {
   @Test
   void anUnchangedRowIsWritten() {
     commit(this::persistDetailed);
-    commit(
-        () -> {
-          Detailed account = find(Detailed.class);
-          locked(() -> account.balance++);
-        });
+    commit(() -> {
+      Detailed account = find(Detailed.class);
+      locked(() -> account.balance++);
+    });
     assertThat(find(Detailed.class).balance).isEqualTo(1);
   }
 
@@ -266,41 +258,37 @@ final class LoadedEntitiesTest extends InTransactions {
   void aQueryInTheBlockFlushesAnUnchangedRow() {
     commit(this::persistDetailed);
     var query = "select balance from bank_detailed where id = '" + key + "'";
-    commit(
-        () -> {
-          Detailed account = find(Detailed.class);
-          locked(
-              () -> {
-                account.balance++;
-                assertThat(entities.createQuery(query).getSingleResult()).isEqualTo(1);
-                account.balance++;
-                assertThat(entities.createQuery(query).getSingleResult()).isEqualTo(2);
-              });
-        });
+    commit(() -> {
+      Detailed account = find(Detailed.class);
+      locked(() -> {
+        account.balance++;
+        assertThat(entities.createQuery(query).getSingleResult()).isEqualTo(1);
+        account.balance++;
+        assertThat(entities.createQuery(query).getSingleResult()).isEqualTo(2);
+      });
+    });
   }
 
   @Test
   void valuesThatTheDatabaseHasRoundedAreNoChange() {
-    inView(
-        () -> {
-          commit(this::persistDetailed);
-          locked(() -> commit(() -> find(Detailed.class).balance++));
-        });
+    inView(() -> {
+      commit(this::persistDetailed);
+      locked(() -> commit(() -> find(Detailed.class).balance++));
+    });
     assertThat(find(Detailed.class).balance).isEqualTo(1);
   }
 
   @Test
   void aRowThatTheTransactionHasFlushedIsWritten() {
     commit(this::persistDetailed);
-    commit(
-        () -> {
-          Detailed account = find(Detailed.class);
-          account.balance++;
-          entities.flush();
-          // As a trigger would.
-          db.update("update bank_detailed set label = upper(label) where id = ?", key);
-          locked(() -> account.balance++);
-        });
+    commit(() -> {
+      Detailed account = find(Detailed.class);
+      account.balance++;
+      entities.flush();
+      // As a trigger would.
+      db.update("update bank_detailed set label = upper(label) where id = ?", key);
+      locked(() -> account.balance++);
+    });
     assertThat(find(Detailed.class).balance).isEqualTo(2);
   }
 
@@ -316,15 +304,13 @@ final class LoadedEntitiesTest extends InTransactions {
   @Test
   void aRefreshedEntityIsWritten() {
     create(new Plain());
-    commit(
-        () -> {
-          Plain account = stale(Plain.class);
-          locked(
-              () -> {
-                entities.refresh(account);
-                account.balance += 10;
-              });
-        });
+    commit(() -> {
+      Plain account = stale(Plain.class);
+      locked(() -> {
+        entities.refresh(account);
+        account.balance += 10;
+      });
+    });
     assertThat(find(Plain.class).balance).isEqualTo(11);
   }
 
@@ -342,23 +328,21 @@ final class LoadedEntitiesTest extends InTransactions {
   @Test
   void aStaleEntityCanBeRead() {
     create(new Plain());
-    commit(
-        () -> {
-          Plain account = stale(Plain.class);
-          locked(() -> db.update("insert into purchase (name, cents) values (?, 0)", account.id));
-          assertThat(account.balance).isZero();
-        });
+    commit(() -> {
+      Plain account = stale(Plain.class);
+      locked(() -> db.update("insert into purchase (name, cents) values (?, 0)", account.id));
+      assertThat(account.balance).isZero();
+    });
     assertThat(find(Plain.class).balance).isEqualTo(1);
   }
 
   @Test
   void aDynamicUpdateOfAnotherColumnIsWritten() {
     create(new Dynamic());
-    commit(
-        () -> {
-          Dynamic account = stale(Dynamic.class);
-          locked(() -> account.lastSeen = Instant.EPOCH);
-        });
+    commit(() -> {
+      Dynamic account = stale(Dynamic.class);
+      locked(() -> account.lastSeen = Instant.EPOCH);
+    });
     assertThat(find(Dynamic.class).balance).isEqualTo(1);
     assertThat(find(Dynamic.class).lastSeen).isEqualTo(Instant.EPOCH);
   }
@@ -366,13 +350,12 @@ final class LoadedEntitiesTest extends InTransactions {
   @Test
   void aWriteAfterTheLockIsNotChecked() {
     create(new Plain());
-    inView(
-        () -> {
-          Plain account = stale(Plain.class);
-          locked(() -> {});
-          commit(() -> locked(() -> {}));
-          commit(() -> account.balance = 10);
-        });
+    inView(() -> {
+      Plain account = stale(Plain.class);
+      locked(() -> {});
+      commit(() -> locked(() -> {}));
+      commit(() -> account.balance = 10);
+    });
     assertThat(find(Plain.class).balance).isEqualTo(10);
   }
 
@@ -383,14 +366,13 @@ final class LoadedEntitiesTest extends InTransactions {
         "insert into bank_plain (id, balance) select ? || n, 0 from generate_series(1, 2000) n",
         key);
     Statistics statistics = statistics();
-    commit(
-        () ->
-            entities
-                .createQuery("from bank_plain where id like :prefix", Plain.class)
-                .setParameter("prefix", key + "%")
-                .getResultList()
-                .subList(0, count)
-                .forEach(it -> client.lock(Name.of("accounts", it.id), lock -> it.balance++)));
+    commit(() ->
+        entities
+            .createQuery("from bank_plain where id like :prefix", Plain.class)
+            .setParameter("prefix", key + "%")
+            .getResultList()
+            .subList(0, count)
+            .forEach(it -> client.lock(Name.of("accounts", it.id), lock -> it.balance++)));
     assertThat(statistics.getEntityUpdateCount()).isEqualTo(count);
     assertThat(statistics.getFlushCount()).isEqualTo(1);
     // The updates are still batched.

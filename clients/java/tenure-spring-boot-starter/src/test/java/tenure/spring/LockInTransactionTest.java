@@ -63,12 +63,11 @@ final class LockInTransactionTest extends InTransactions {
     insert();
     var deposits =
         IntStream.range(0, 20)
-            .mapToObj(
-                i ->
-                    i % 2 == 0
-                        ? threads.submit(() -> commit(() -> locked(this::deposit)), 200)
-                        : threads.submit(
-                            () -> respond(key + i, 200, () -> locked(() -> commit(this::deposit)))))
+            .mapToObj(i ->
+                i % 2 == 0
+                    ? threads.submit(() -> commit(() -> locked(this::deposit)), 200)
+                    : threads.submit(
+                        () -> respond(key + i, 200, () -> locked(() -> commit(this::deposit)))))
             .toList();
     for (Future<Integer> status : deposits) {
       assertThat(status.get()).isEqualTo(200);
@@ -78,24 +77,19 @@ final class LockInTransactionTest extends InTransactions {
 
   @Test
   void aFinishedBlocksLockIsHeldAndCanBeEnteredAgain() {
-    commit(
-        () -> {
-          long token = client.withLock(name, BRIEF, HeldLock::token);
-          assertThatThrownBy(
-                  () ->
-                      locked(
-                          () -> {
-                            throw new NumberFormatException();
-                          }))
-              .isInstanceOf(NumberFormatException.class);
-          assertThat(state()).isEqualTo(State.HELD);
-          assertThat(client.withLock(name, BRIEF, HeldLock::token)).isEqualTo(token);
-          locked(
-              () ->
-                  assertFails(
-                      "in_progress",
-                      () -> client.lock(name, BRIEF.timeout(Duration.ZERO), inner -> {})));
-        });
+    commit(() -> {
+      long token = client.withLock(name, BRIEF, HeldLock::token);
+      assertThatThrownBy(() ->
+              locked(() -> {
+                throw new NumberFormatException();
+              }))
+          .isInstanceOf(NumberFormatException.class);
+      assertThat(state()).isEqualTo(State.HELD);
+      assertThat(client.withLock(name, BRIEF, HeldLock::token)).isEqualTo(token);
+      locked(() ->
+          assertFails(
+              "in_progress", () -> client.lock(name, BRIEF.timeout(Duration.ZERO), inner -> {})));
+    });
     assertThat(state()).isEqualTo(State.ABSENT);
     rollBack(() -> locked(this::insert));
     assertThat(state()).isEqualTo(State.ABSENT);
@@ -103,27 +97,25 @@ final class LockInTransactionTest extends InTransactions {
 
   @Test
   void aTaskDoesNotWaitForItsCallersLockForever() {
-    commit(
-        () -> {
-          locked(() -> {});
-          assertThat(threads.submit(() -> client.lock(name, BRIEF, lock -> {})))
-              .failsWithin(Duration.ofSeconds(20))
-              .withThrowableThat()
-              .withCauseInstanceOf(LockWaitExceededException.class);
-        });
+    commit(() -> {
+      locked(() -> {});
+      assertThat(threads.submit(() -> client.lock(name, BRIEF, lock -> {})))
+          .failsWithin(Duration.ofSeconds(20))
+          .withThrowableThat()
+          .withCauseInstanceOf(LockWaitExceededException.class);
+    });
   }
 
   @Test
   void anotherThreadWaitsForATransactionThatIsBusy() throws Exception {
     Future<?> waiter =
         new TransactionTemplate(manager)
-            .execute(
-                status -> {
-                  locked(() -> {});
-                  Future<?> started = threads.submit(() -> client.lock(name, BRIEF, lock -> {}));
-                  db.execute("select pg_sleep(3)");
-                  return started;
-                });
+            .execute(status -> {
+              locked(() -> {});
+              Future<?> started = threads.submit(() -> client.lock(name, BRIEF, lock -> {}));
+              db.execute("select pg_sleep(3)");
+              return started;
+            });
     waiter.get();
   }
 
@@ -147,11 +139,10 @@ final class LockInTransactionTest extends InTransactions {
             client.lock(name, BRIEF.timeout(Duration.ZERO), lock -> hasRun.set(true));
           }
         };
-    commit(
-        () -> {
-          TransactionSynchronizationManager.registerSynchronization(listener);
-          locked(() -> {});
-        });
+    commit(() -> {
+      TransactionSynchronizationManager.registerSynchronization(listener);
+      locked(() -> {});
+    });
     assertThat(hasRun).isTrue();
   }
 
@@ -174,11 +165,10 @@ final class LockInTransactionTest extends InTransactions {
     readOnly.setReadOnly(true);
     Runnable read =
         () ->
-            readOnly.executeWithoutResult(
-                status -> {
-                  locked(this::rows);
-                  assertThat(state()).isEqualTo(State.ABSENT);
-                });
+            readOnly.executeWithoutResult(status -> {
+              locked(this::rows);
+              assertThat(state()).isEqualTo(State.ABSENT);
+            });
     read.run();
     assertThat(respond(key, 200, read)).isEqualTo(200);
   }
@@ -200,11 +190,10 @@ final class LockInTransactionTest extends InTransactions {
       assertFails(
           "lock_wait_exceeded",
           () ->
-              commit(
-                  () -> {
-                    earlier.run();
-                    wait.run();
-                  }));
+              commit(() -> {
+                earlier.run();
+                wait.run();
+              }));
     }
   }
 
@@ -241,12 +230,11 @@ final class LockInTransactionTest extends InTransactions {
     var readCommitted = new TransactionTemplate(manager);
     readCommitted.setIsolationLevel(TransactionDefinition.ISOLATION_READ_COMMITTED);
     readCommitted.executeWithoutResult(status -> readAndDeposit.run());
-    commit(
-        () -> {
-          balance();
-          locked(this::balance);
-          locked(() -> db.update("update purchase set cents = cents + 1 where name = ?", key));
-        });
+    commit(() -> {
+      balance();
+      locked(this::balance);
+      locked(() -> db.update("update purchase set cents = cents + 1 where name = ?", key));
+    });
     // The receipt's own statement has taken no snapshot.
     Receipts.transaction(
         db.getDataSource(),

@@ -135,12 +135,11 @@ final class LockedReceiptTest {
   void aLockTimeoutIsInProgressAndTheCallersTransactionCommits() throws Exception {
     Runnable caller =
         () ->
-            transactions.executeWithoutResult(
-                status -> {
-                  write("x");
-                  assertThatThrownBy(() -> receipt("a", BRIEF, connection -> write("a")))
-                      .isInstanceOf(InProgressException.class);
-                });
+            transactions.executeWithoutResult(status -> {
+              write("x");
+              assertThatThrownBy(() -> receipt("a", BRIEF, connection -> write("a")))
+                  .isInstanceOf(InProgressException.class);
+            });
     receipt("a", BRIEF, connection -> threads.submit(caller, 1).get());
     assertThat(written()).containsExactly("x");
   }
@@ -151,11 +150,10 @@ final class LockedReceiptTest {
         connection -> {
           throw new SQLException("Deadlock found when trying to get lock", "40001", 1213);
         };
-    transactions.executeWithoutResult(
-        status -> {
-          write("x");
-          assertThatThrownBy(() -> receipt("a", BRIEF, body)).hasMessageContaining("Deadlock");
-        });
+    transactions.executeWithoutResult(status -> {
+      write("x");
+      assertThatThrownBy(() -> receipt("a", BRIEF, body)).hasMessageContaining("Deadlock");
+    });
     assertThat(written()).containsExactly("x");
   }
 
@@ -166,15 +164,13 @@ final class LockedReceiptTest {
           db.execute("rollback");
           throw new IllegalStateException();
         };
-    assertThatThrownBy(
-            () ->
-                transactions.executeWithoutResult(
-                    status -> {
-                      write("x");
-                      assertThatThrownBy(() -> receipt("a", BRIEF, body))
-                          .isInstanceOf(IllegalStateException.class);
-                      write("y");
-                    }))
+    assertThatThrownBy(() ->
+            transactions.executeWithoutResult(status -> {
+              write("x");
+              assertThatThrownBy(() -> receipt("a", BRIEF, body))
+                  .isInstanceOf(IllegalStateException.class);
+              write("y");
+            }))
         .isInstanceOf(UnexpectedRollbackException.class);
     assertThat(written()).isEmpty();
   }

@@ -88,13 +88,12 @@ final class MetersTest extends InStore {
 
   private List<String> calls(String operation) {
     return meters.find("tenure.client.calls").tag("tenure.operation", operation).counters().stream()
-        .flatMap(
-            counter -> {
-              var id = counter.getId();
-              String plus = id.getTag("tenure.took_over").equals("true") ? "+" : "";
-              return Collections.nCopies((int) counter.count(), id.getTag("tenure.outcome") + plus)
-                  .stream();
-            })
+        .flatMap(counter -> {
+          var id = counter.getId();
+          String plus = id.getTag("tenure.took_over").equals("true") ? "+" : "";
+          return Collections.nCopies((int) counter.count(), id.getTag("tenure.outcome") + plus)
+              .stream();
+        })
         .toList();
   }
 
@@ -196,15 +195,14 @@ final class MetersTest extends InStore {
   @ValueSource(booleans = {false, true})
   void aMethodInATransactionIsCountedWhenTheTransactionEnds(boolean commits) {
     new TransactionTemplate(manager)
-        .executeWithoutResult(
-            status -> {
-              service.later(key, completedFuture("done"));
-              service.later(key, null);
-              assertCalls("once", "replayed");
-              if (!commits) {
-                status.setRollbackOnly();
-              }
-            });
+        .executeWithoutResult(status -> {
+          service.later(key, completedFuture("done"));
+          service.later(key, null);
+          assertCalls("once", "replayed");
+          if (!commits) {
+            status.setRollbackOnly();
+          }
+        });
 
     assertCalls("once", "replayed", commits ? "ran" : "not_recorded");
   }

@@ -20,11 +20,10 @@ final class MissingManagerTest {
   void receiptsFailAtStartupAndNameTheSetting() {
     application
         .withPropertyValues("tenure.idempotency.receipt=true")
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .hasMessageContaining("tenure.idempotency.receipt=false"));
+        .run(context ->
+            assertThat(context)
+                .getFailure()
+                .hasMessageContaining("tenure.idempotency.receipt=false"));
   }
 
   @Test

@@ -58,13 +58,12 @@ final class OnErrorTest {
     application
         .withPropertyValues("ending=" + ending)
         .withBean(Carrier.class)
-        .run(
-            context -> {
-              assertThatThrownBy(() -> context.getBean(Carrier.class).ship(key))
-                  .hasMessageContaining("reset");
-              assertThat(InShop.state(context.getBean(Tenure.class), Name.of("labels", key)))
-                  .isEqualTo(expected);
-            });
+        .run(context -> {
+          assertThatThrownBy(() -> context.getBean(Carrier.class).ship(key))
+              .hasMessageContaining("reset");
+          assertThat(InShop.state(context.getBean(Tenure.class), Name.of("labels", key)))
+              .isEqualTo(expected);
+        });
   }
 
   @ParameterizedTest
@@ -83,18 +82,17 @@ final class OnErrorTest {
             "tenure.idempotency.on-error=" + ofFilter,
             "ending=" + ofEndpoint)
         .withBean(Routes.class)
-        .run(
-            context -> {
-              IdempotencyFilter filter = context.getBean(IdempotencyFilter.class);
-              var result =
-                  MockMvcBuilders.webAppContextSetup(context)
-                      .addFilters(context.getBean(EndpointFilter.class), filter)
-                      .build()
-                      .perform(post(path).principal(() -> "ada").header("Idempotency-Key", key));
-              assertThat(result.andReturn().getResponse().getStatus()).isEqualTo(502);
-              assertThat(InShop.state(context.getBean(Tenure.class), filter.nameOf("ada", key)))
-                  .isEqualTo(expected);
-            });
+        .run(context -> {
+          IdempotencyFilter filter = context.getBean(IdempotencyFilter.class);
+          var result =
+              MockMvcBuilders.webAppContextSetup(context)
+                  .addFilters(context.getBean(EndpointFilter.class), filter)
+                  .build()
+                  .perform(post(path).principal(() -> "ada").header("Idempotency-Key", key));
+          assertThat(result.andReturn().getResponse().getStatus()).isEqualTo(502);
+          assertThat(InShop.state(context.getBean(Tenure.class), filter.nameOf("ada", key)))
+              .isEqualTo(expected);
+        });
   }
 
   @Test
@@ -102,11 +100,10 @@ final class OnErrorTest {
     String rule = ": must be release, abandon or keep";
     application
         .withPropertyValues("tenure.idempotency.service=shop", "tenure.idempotency.on-error=retry")
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .hasStackTraceContaining("tenure.idempotency.on-error"));
+        .run(context ->
+            assertThat(context)
+                .getFailure()
+                .hasStackTraceContaining("tenure.idempotency.on-error"));
     application
         .withPropertyValues("ending=retry")
         .withBean(Carrier.class)

@@ -71,15 +71,14 @@ final class OnceInTransactionTest extends InTransactions {
     var readOnly = new TransactionTemplate(manager);
     readOnly.setReadOnly(true);
     Runnable mail = () -> client.once(name, lease -> {});
-    commit(
-        () ->
-            TransactionSynchronizationManager.registerSynchronization(
-                new TransactionSynchronization() {
-                  @Override
-                  public void afterCompletion(int status) {
-                    mail.run();
-                  }
-                }));
+    commit(() ->
+        TransactionSynchronizationManager.registerSynchronization(
+            new TransactionSynchronization() {
+              @Override
+              public void afterCompletion(int status) {
+                mail.run();
+              }
+            }));
     assertThat(InShop.state(client, name)).isEqualTo(State.COMPLETE);
     readOnly.executeWithoutResult(status -> mail.run());
     assertThat(respond(key, 200, () -> readOnly.executeWithoutResult(status -> mail.run())))
@@ -102,15 +101,14 @@ final class OnceInTransactionTest extends InTransactions {
 
   @Test
   void aSecondCallGetsThePendingResult() {
-    commit(
-        () -> {
-          save(JOINED);
-          assertThat(save(JOINED)).isEqualTo(new Outcome<>(false, true));
-          assertThatThrownBy(() -> save(JOINED.fingerprint("b".repeat(16))))
-              .isInstanceOf(FingerprintMismatchException.class);
-          assertThatThrownBy(() -> elsewhere(() -> save(JOINED)))
-              .hasRootCauseInstanceOf(InProgressException.class);
-        });
+    commit(() -> {
+      save(JOINED);
+      assertThat(save(JOINED)).isEqualTo(new Outcome<>(false, true));
+      assertThatThrownBy(() -> save(JOINED.fingerprint("b".repeat(16))))
+          .isInstanceOf(FingerprintMismatchException.class);
+      assertThatThrownBy(() -> elsewhere(() -> save(JOINED)))
+          .hasRootCauseInstanceOf(InProgressException.class);
+    });
     assertThat(rows()).isOne();
   }
 
@@ -131,12 +129,11 @@ final class OnceInTransactionTest extends InTransactions {
                 .stream()
                 .map(ItemOutcome::status)
                 .toList();
-    commit(
-        () -> {
-          assertThat(batch.get()).containsExactly(Status.NOT_RECORDED);
-          assertThat(batch.get()).containsExactly(Status.NOT_RECORDED);
-          assertThat(save(JOINED)).isEqualTo(new Outcome<>(false, true));
-        });
+    commit(() -> {
+      assertThat(batch.get()).containsExactly(Status.NOT_RECORDED);
+      assertThat(batch.get()).containsExactly(Status.NOT_RECORDED);
+      assertThat(save(JOINED)).isEqualTo(new Outcome<>(false, true));
+    });
     commit(() -> assertThat(batch.get()).containsExactly(Status.REPLAYED));
     assertThat(rows()).isOne();
   }

@@ -130,10 +130,9 @@ final class OutageTest {
             .endpoints(cluster.endpoints())
             .build()) {
       Name name = IdempotencyFilter.builder(client, "store").build().nameOf("ada", key);
-      until(
-          () ->
-              post(workers.get(0), key, null)
-                  && client.get(name).orElse(null) instanceof StoredRecord.Complete);
+      until(() ->
+          post(workers.get(0), key, null)
+              && client.get(name).orElse(null) instanceof StoredRecord.Complete);
     }
   }
 

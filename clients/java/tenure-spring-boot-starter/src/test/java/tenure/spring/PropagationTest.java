@@ -46,10 +46,9 @@ final class PropagationTest extends InTransactions {
             (PlatformTransactionManager) WatchedManagers.watch(new JdbcTransactionManager(second)));
     Runnable write =
         () ->
-            audit.executeWithoutResult(
-                status ->
-                    new JdbcTemplate(second)
-                        .update("insert into purchase (name, cents) values (?, 0)", key));
+            audit.executeWithoutResult(status ->
+                new JdbcTemplate(second)
+                    .update("insert into purchase (name, cents) values (?, 0)", key));
     assertThat(respond(key, 503, write)).isEqualTo(503);
     assertThat(rows()).isOne();
   }
@@ -72,19 +71,17 @@ final class PropagationTest extends InTransactions {
     var nested = template(PROPAGATION_NESTED);
     Runnable undone =
         () ->
-            nested.executeWithoutResult(
-                status -> {
-                  insert();
-                  status.setRollbackOnly();
-                });
+            nested.executeWithoutResult(status -> {
+              insert();
+              status.setRollbackOnly();
+            });
     Runnable handler =
         () -> {
           undone.run();
-          nested.executeWithoutResult(
-              status -> {
-                insert();
-                undone.run();
-              });
+          nested.executeWithoutResult(status -> {
+            insert();
+            undone.run();
+          });
           insert();
         };
     assertThat(respond(key, 200, handler)).isEqualTo(200);

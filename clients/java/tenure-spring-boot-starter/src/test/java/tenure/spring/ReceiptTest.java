@@ -103,14 +103,13 @@ final class ReceiptTest {
     @ParameterizedTest
     @ValueSource(strings = {"jdbc", "jpa"})
     void aCommitThatWasARollbackIsReported(String manager) {
-      assertThatThrownBy(
-              () ->
-                  within(
-                      manager,
-                      status -> {
-                        ledger.book(booking);
-                        swallowSqlError();
-                      }))
+      assertThatThrownBy(() ->
+              within(
+                  manager,
+                  status -> {
+                    ledger.book(booking);
+                    swallowSqlError();
+                  }))
           .isInstanceOf(UnexpectedRollbackException.class);
       expect(State.ABANDONED, 0);
     }
@@ -139,14 +138,13 @@ final class ReceiptTest {
               swallowSqlError();
             }
           };
-      assertThatThrownBy(
-              () ->
-                  ledger.run(
-                      key,
-                      () -> {
-                        TransactionSynchronizationManager.registerSynchronization(hook);
-                        return write();
-                      }))
+      assertThatThrownBy(() ->
+              ledger.run(
+                  key,
+                  () -> {
+                    TransactionSynchronizationManager.registerSynchronization(hook);
+                    return write();
+                  }))
           .isInstanceOf(DataAccessException.class);
       expect(State.ABANDONED, 0);
     }
@@ -300,17 +298,15 @@ final class ReceiptTest {
     void theCallerRollsBackAndThenCommits(String manager, String isolation, String wrapper) {
       TransactionTemplate caller = template(manager);
       caller.setIsolationLevelName("ISOLATION_" + isolation);
-      caller.executeWithoutResult(
-          status -> {
-            call(wrapper);
-            status.setRollbackOnly();
-          });
+      caller.executeWithoutResult(status -> {
+        call(wrapper);
+        status.setRollbackOnly();
+      });
       expect(State.ABANDONED, 0);
-      caller.executeWithoutResult(
-          status -> {
-            call(wrapper);
-            expect(State.HELD, 1);
-          });
+      caller.executeWithoutResult(status -> {
+        call(wrapper);
+        expect(State.HELD, 1);
+      });
       expect(State.COMPLETE, 1);
     }
 
@@ -370,14 +366,13 @@ final class ReceiptTest {
       SQLException error = new SQLException("its own");
       Runnable failures =
           () -> {
-            assertThatThrownBy(
-                    () ->
-                        ledger.run(
-                            key,
-                            () -> {
-                              write();
-                              throw error;
-                            }))
+            assertThatThrownBy(() ->
+                    ledger.run(
+                        key,
+                        () -> {
+                          write();
+                          throw error;
+                        }))
                 .isSameAs(error);
             assertThatThrownBy(() -> ledger.run(key, () -> write() * Double.NaN))
                 .isInstanceOf(ReceiptException.class);
@@ -398,14 +393,13 @@ final class ReceiptTest {
       within(
           "jdbc",
           status ->
-              assertThatThrownBy(
-                      () ->
-                          ledger.run(
-                              key + "-outer",
-                              () -> {
-                                ledger.book(booking);
-                                throw new IOException();
-                              }))
+              assertThatThrownBy(() ->
+                      ledger.run(
+                          key + "-outer",
+                          () -> {
+                            ledger.book(booking);
+                            throw new IOException();
+                          }))
                   .isInstanceOf(IOException.class));
       expect(State.ABANDONED, 0);
     }
@@ -614,24 +608,23 @@ final class ReceiptTest {
       ReceiptContract.verify(new Plain(spring, false));
 
       var autoCommit =
-          new JdbcAdapter(
-              () -> {
-                Connection connection = unpooled().getConnection();
-                return new Transaction() {
-                  @Override
-                  public Connection connection() {
-                    return connection;
-                  }
+          new JdbcAdapter(() -> {
+            Connection connection = unpooled().getConnection();
+            return new Transaction() {
+              @Override
+              public Connection connection() {
+                return connection;
+              }
 
-                  @Override
-                  public void commit() {}
+              @Override
+              public void commit() {}
 
-                  @Override
-                  public void close() throws SQLException {
-                    connection.close();
-                  }
-                };
-              });
+              @Override
+              public void close() throws SQLException {
+                connection.close();
+              }
+            };
+          });
       assertThatThrownBy(() -> ReceiptContract.verify(autoCommit))
           .hasMessageContaining("the case \"rollback\" failed");
       if (!isMysql) {

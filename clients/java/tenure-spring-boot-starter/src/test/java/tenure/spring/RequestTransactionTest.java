@@ -53,10 +53,9 @@ final class RequestTransactionTest extends InStore {
             .toList();
     await()
         .forever()
-        .until(
-            () ->
-                IntStream.range(0, 50)
-                    .allMatch(i -> client.get(filters.get(0).nameOf("ada", key + i)).isPresent()));
+        .until(() ->
+            IntStream.range(0, 50)
+                .allMatch(i -> client.get(filters.get(0).nameOf("ada", key + i)).isPresent()));
     allHaveLeases.countDown();
     for (var response : responses) {
       assertThat(response.get()).startsWith("200");
@@ -97,15 +96,14 @@ final class RequestTransactionTest extends InStore {
     Action<Object, Exception> handler =
         lease ->
             own.once(name, Long.class, Options.defaults().join(true), inner -> purchases.add(key));
-    assertThatThrownBy(
-            () ->
-                send(
-                    filter,
-                    request(key),
-                    lease -> {
-                      handler.run(lease);
-                      throw new IOException();
-                    }))
+    assertThatThrownBy(() ->
+            send(
+                filter,
+                request(key),
+                lease -> {
+                  handler.run(lease);
+                  throw new IOException();
+                }))
         .hasCauseInstanceOf(IOException.class);
     assertThat(InShop.state(client, name)).isEqualTo(State.ABANDONED);
     assertThat(send(filter, request(key), handler)).startsWith("200");

@@ -63,14 +63,13 @@ final class SilentRollbackTest extends InStore {
   }
 
   private void place(String form, Runnable body) {
-    transactions.executeWithoutResult(
-        status -> {
-          if (form.equals("annotation")) {
-            purchases.placeInCallers(key, body);
-          } else {
-            client.once(name, Options.defaults().join(true), lease -> body.run());
-          }
-        });
+    transactions.executeWithoutResult(status -> {
+      if (form.equals("annotation")) {
+        purchases.placeInCallers(key, body);
+      } else {
+        client.once(name, Options.defaults().join(true), lease -> body.run());
+      }
+    });
   }
 
   private void insert() {
@@ -128,11 +127,10 @@ final class SilentRollbackTest extends InStore {
             caught(SilentRollbackTest.this::redeem);
           }
         };
-    transactions.executeWithoutResult(
-        status -> {
-          place(form, this::insert);
-          TransactionSynchronizationManager.registerSynchronization(hook);
-        });
+    transactions.executeWithoutResult(status -> {
+      place(form, this::insert);
+      TransactionSynchronizationManager.registerSynchronization(hook);
+    });
     assertThat(InShop.state(client, name)).isEqualTo(State.ABANDONED);
   }
 
@@ -158,11 +156,10 @@ final class SilentRollbackTest extends InStore {
     use("jdbc");
     DataSource other = counted();
     new TransactionTemplate(new DataSourceTransactionManager(other))
-        .executeWithoutResult(
-            status -> {
-              caught(() -> new JdbcTemplate(other).update("insert into coupons values (?)", key));
-              place(form, this::insert);
-            });
+        .executeWithoutResult(status -> {
+          caught(() -> new JdbcTemplate(other).update("insert into coupons values (?)", key));
+          place(form, this::insert);
+        });
     assertThat(InShop.state(client, name)).isEqualTo(State.COMPLETE);
     assertThat(rows()).isOne();
   }

@@ -21,12 +21,11 @@ final class SqliteTest extends InShop {
     Name name = Name.of("placed", key);
     try (var source = new SingleConnectionDataSource("jdbc:sqlite::memory:", true)) {
       var transactions = new TransactionTemplate(new DataSourceTransactionManager(source));
-      transactions.executeWithoutResult(
-          status ->
-              client.once(
-                  name,
-                  Options.defaults().join(true),
-                  lease -> new JdbcTemplate(source).execute("create table orders (id text)")));
+      transactions.executeWithoutResult(status ->
+          client.once(
+              name,
+              Options.defaults().join(true),
+              lease -> new JdbcTemplate(source).execute("create table orders (id text)")));
     }
     assertThat(client.once(name, lease -> {}).replayed()).isTrue();
     assertThat(log.getAll()).doesNotContain("ClassCastException");

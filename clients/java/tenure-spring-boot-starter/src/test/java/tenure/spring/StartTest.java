@@ -53,12 +53,11 @@ final class StartTest {
                 "org.springframework.kafka",
                 "org.springframework.boot.health",
                 "tenure.shedlock"))
-        .run(
-            context ->
-                assertThat(context)
-                    .hasSingleBean(Tenure.class)
-                    .doesNotHaveBean(IdempotencyFilter.class)
-                    .doesNotHaveBean("lockProvider"));
+        .run(context ->
+            assertThat(context)
+                .hasSingleBean(Tenure.class)
+                .doesNotHaveBean(IdempotencyFilter.class)
+                .doesNotHaveBean("lockProvider"));
   }
 
   @Test
@@ -66,13 +65,12 @@ final class StartTest {
     TestCluster cluster = TestCluster.start();
     application
         .withPropertyValues("tenure.endpoints=" + cluster.endpoints().get(0))
-        .run(
-            context -> {
-              HealthIndicator indicator = context.getBean(HealthIndicator.class);
-              assertThat(indicator.health().getStatus()).isEqualTo(Status.UP);
-              cluster.close();
-              assertThat(indicator.health().getStatus()).isEqualTo(Status.DOWN);
-            });
+        .run(context -> {
+          HealthIndicator indicator = context.getBean(HealthIndicator.class);
+          assertThat(indicator.health().getStatus()).isEqualTo(Status.UP);
+          cluster.close();
+          assertThat(indicator.health().getStatus()).isEqualTo(Status.DOWN);
+        });
   }
 
   @Test
@@ -80,12 +78,11 @@ final class StartTest {
     application
         .withPropertyValues("tenure.credential=tnr_a_secret")
         .withBean(Tenure.class, InShop.CLUSTER::client)
-        .run(
-            context -> {
-              TenureProperties settings = context.getBean(TenureProperties.class);
-              assertThat(settings.credential()).isEqualTo("tnr_a_secret");
-              assertThat(settings.toString()).doesNotContain("secret");
-            });
+        .run(context -> {
+          TenureProperties settings = context.getBean(TenureProperties.class);
+          assertThat(settings.credential()).isEqualTo("tnr_a_secret");
+          assertThat(settings.toString()).doesNotContain("secret");
+        });
   }
 
   @Test
@@ -103,13 +100,12 @@ final class StartTest {
                 "tenure.idempotency.queue-timeout", "5s "));
     application
         .withInitializer(context -> context.getEnvironment().getPropertySources().addLast(given))
-        .run(
-            context -> {
-              var settings = context.getBean(TenureProperties.class).idempotency();
-              assertThat(settings.receipt()).isFalse();
-              assertThat(settings.fallback().timeout()).hasSeconds(1);
-              assertThat(settings.queueTimeout()).hasSeconds(5);
-            });
+        .run(context -> {
+          var settings = context.getBean(TenureProperties.class).idempotency();
+          assertThat(settings.receipt()).isFalse();
+          assertThat(settings.fallback().timeout()).hasSeconds(1);
+          assertThat(settings.queueTimeout()).hasSeconds(5);
+        });
   }
 
   @ParameterizedTest
@@ -168,17 +164,16 @@ final class StartTest {
   void aSettingWithoutEffectStopsTheStart(String setting, String error) {
     application
         .withPropertyValues("tenure." + setting)
-        .run(
-            context -> {
-              if (error == null) {
-                assertThat(context).hasNotFailed();
-              } else {
-                assertThat(context)
-                    .getFailure()
-                    .hasMessageContaining(error)
-                    .hasMessageNotContaining("tnr_a_secret");
-              }
-            });
+        .run(context -> {
+          if (error == null) {
+            assertThat(context).hasNotFailed();
+          } else {
+            assertThat(context)
+                .getFailure()
+                .hasMessageContaining(error)
+                .hasMessageNotContaining("tnr_a_secret");
+          }
+        });
   }
 
   @Test
@@ -195,11 +190,8 @@ final class StartTest {
         application
             .withBean(RequestMappingHandlerMapping.class)
             .withBean(ExistingApplicationTest.Annotated.class);
-    annotated.run(
-        context ->
-            assertThat(context)
-                .getFailure()
-                .hasMessageContaining("set tenure.idempotency.service"));
+    annotated.run(context ->
+        assertThat(context).getFailure().hasMessageContaining("set tenure.idempotency.service"));
     annotated
         .withPropertyValues("tenure.idempotency.service=false")
         .run(context -> assertThat(context).hasNotFailed());
@@ -212,9 +204,8 @@ final class StartTest {
   void shedLockNeedsAScope() {
     application
         .withUserConfiguration(Scheduling.class)
-        .run(
-            context ->
-                assertThat(context).getFailure().hasStackTraceContaining("\"shedlock\" keeps"));
+        .run(context ->
+            assertThat(context).getFailure().hasStackTraceContaining("\"shedlock\" keeps"));
   }
 
   static class Constant {
@@ -243,10 +234,8 @@ final class StartTest {
     UUID id = UUID.randomUUID();
     application
         .withBean(Details.class)
-        .run(
-            context ->
-                assertThat(context.getBean(Details.class).run(id))
-                    .containsEntry("id", id.toString()));
+        .run(context ->
+            assertThat(context.getBean(Details.class).run(id)).containsEntry("id", id.toString()));
   }
 
   static Stream<Arguments> mistakes() {
@@ -356,21 +345,18 @@ final class StartTest {
     application
         .withPropertyValues("tenure.strict-results=true")
         .withBean(Details.class)
-        .run(
-            context ->
-                assertThatThrownBy(() -> context.getBean(Details.class).run(UUID.randomUUID()))
-                    .isInstanceOf(ResultNotEncodableException.class));
+        .run(context ->
+            assertThatThrownBy(() -> context.getBean(Details.class).run(UUID.randomUUID()))
+                .isInstanceOf(ResultNotEncodableException.class));
   }
 
   @Test
   void aKeyWithANullPartIsRefused() {
     application
         .withBean(ExecutorsTest.Jobs.class)
-        .run(
-            context ->
-                assertThatThrownBy(
-                        () -> context.getBean(ExecutorsTest.Jobs.class).run(null, () -> {}))
-                    .hasMessageContaining("#id is null"));
+        .run(context ->
+            assertThatThrownBy(() -> context.getBean(ExecutorsTest.Jobs.class).run(null, () -> {}))
+                .hasMessageContaining("#id is null"));
   }
 
   @Test
@@ -378,23 +364,20 @@ final class StartTest {
   void theKeyCanBeInAnotherHeader(CapturedOutput log) {
     application
         .withPropertyValues("tenure.idempotency.service=shop", "tenure.idempotency.header=X-Key")
-        .run(
-            context -> {
-              Handlers handlers = new Handlers();
-              MockMvc mvc =
-                  MockMvcBuilders.standaloneSetup(handlers)
-                      .addFilters(context.getBean(IdempotencyFilter.class))
-                      .build();
-              var request =
-                  post("/payments/secret")
-                      .principal(() -> "ada")
-                      .header("Idempotency-Key", "other");
-              assertThat(mvc.perform(request).andReturn().getResponse().getContentAsString())
-                  .contains("X-Key is missing");
-              mvc.perform(request.header("X-Key", UUID.randomUUID().toString()));
-              mvc.perform(request);
-              assertThat(handlers.runs).hasValue(1);
-            });
+        .run(context -> {
+          Handlers handlers = new Handlers();
+          MockMvc mvc =
+              MockMvcBuilders.standaloneSetup(handlers)
+                  .addFilters(context.getBean(IdempotencyFilter.class))
+                  .build();
+          var request =
+              post("/payments/secret").principal(() -> "ada").header("Idempotency-Key", "other");
+          assertThat(mvc.perform(request).andReturn().getResponse().getContentAsString())
+              .contains("X-Key is missing");
+          mvc.perform(request.header("X-Key", UUID.randomUUID().toString()));
+          mvc.perform(request);
+          assertThat(handlers.runs).hasValue(1);
+        });
     assertThat(log).doesNotContain("is unknown, and is ignored");
   }
 }

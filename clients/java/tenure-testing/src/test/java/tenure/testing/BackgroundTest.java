@@ -41,18 +41,17 @@ class BackgroundTest {
     CountDownLatch running = new CountDownLatch(count);
     var calls =
         IntStream.range(0, count)
-            .mapToObj(
-                key ->
-                    tenure
-                        .async()
-                        .once(
-                            Name.of("s", key),
-                            Boolean.class,
-                            lease -> {
-                              running.countDown();
-                              return CompletableFuture.completedFuture(
-                                  running.await(20, TimeUnit.SECONDS));
-                            }))
+            .mapToObj(key ->
+                tenure
+                    .async()
+                    .once(
+                        Name.of("s", key),
+                        Boolean.class,
+                        lease -> {
+                          running.countDown();
+                          return CompletableFuture.completedFuture(
+                              running.await(20, TimeUnit.SECONDS));
+                        }))
             .toList();
     assertThat(calls).allMatch(call -> call.join().value());
   }

@@ -343,13 +343,12 @@ class ClientTest {
 
   @Test
   void aWrappedInterruptAbandons() {
-    assertThatThrownBy(
-            () ->
-                tenure.once(
-                    name,
-                    lease -> {
-                      throw new IllegalStateException(new InterruptedException());
-                    }))
+    assertThatThrownBy(() ->
+            tenure.once(
+                name,
+                lease -> {
+                  throw new IllegalStateException(new InterruptedException());
+                }))
         .isInstanceOf(IllegalStateException.class);
     assertThat(leaseLeft()).isZero();
   }
@@ -358,15 +357,13 @@ class ClientTest {
   void aLossIsToldAndCounted() {
     List<Event.Kind> events = new CopyOnWriteArrayList<>();
     Tenure counted =
-        cluster.client(
-            settings ->
-                settings
-                    .listener(
-                        event ->
-                            assertThat(event.kind())
-                                .as("a listener's own error")
-                                .isNotEqualTo(Event.Kind.RAN))
-                    .listener(event -> events.add(event.kind())));
+        cluster.client(settings ->
+            settings
+                .listener(event ->
+                    assertThat(event.kind())
+                        .as("a listener's own error")
+                        .isNotEqualTo(Event.Kind.RAN))
+                .listener(event -> events.add(event.kind())));
     try (Lease lease = counted.lease(name, DEFAULTS.lease(Duration.ofSeconds(3)))) {
       cluster.fault(Fault.steal().on(Operation.EXTEND).on(name));
       assertThat(lease.lost().toCompletableFuture().join().reason()).isEqualTo("stolen");
@@ -461,13 +458,12 @@ class ClientTest {
     AtomicInteger effects = new AtomicInteger();
     Options patient = DEFAULTS.waitUpTo(Duration.ofMinutes(1));
     IntStream.range(0, 3000)
-        .mapToObj(
-            call ->
-                CompletableFuture.runAsync(
-                    () ->
-                        tenure.once(
-                            Name.of(scope, call / 3), patient, lease -> effects.incrementAndGet()),
-                    threads))
+        .mapToObj(call ->
+            CompletableFuture.runAsync(
+                () ->
+                    tenure.once(
+                        Name.of(scope, call / 3), patient, lease -> effects.incrementAndGet()),
+                threads))
         .toList()
         .forEach(CompletableFuture::join);
     assertThat(effects).hasValue(1000);

@@ -108,14 +108,13 @@ class ConsumeTest {
     assertThatThrownBy(() -> tenure.consume(name, lease -> tenure.once(other, inner -> {})))
         .isInstanceOf(InProgressException.class);
     var foreign = new LeaseLostException("stolen", OptionalLong.empty());
-    assertThatThrownBy(
-            () ->
-                tenure.consume(
-                    name,
-                    lease -> {
-                      runs.add(lease.mayHaveRun());
-                      throw foreign;
-                    }))
+    assertThatThrownBy(() ->
+            tenure.consume(
+                name,
+                lease -> {
+                  runs.add(lease.mayHaveRun());
+                  throw foreign;
+                }))
         .isSameAs(foreign);
     assertThat(runs).containsExactly(false);
   }

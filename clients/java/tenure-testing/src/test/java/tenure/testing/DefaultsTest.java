@@ -48,14 +48,13 @@ class DefaultsTest {
 
   private boolean leavesTrace(Consumer<Lease> read) {
     Name name = fresh();
-    assertThatThrownBy(
-            () ->
-                tenure.once(
-                    name,
-                    lease -> {
-                      read.accept(lease);
-                      throw new ArithmeticException();
-                    }))
+    assertThatThrownBy(() ->
+            tenure.once(
+                name,
+                lease -> {
+                  read.accept(lease);
+                  throw new ArithmeticException();
+                }))
         .isInstanceOf(ArithmeticException.class);
     return tenure.get(name).isPresent();
   }
@@ -135,15 +134,14 @@ class DefaultsTest {
   @Test
   void aBlockThatHasLostItsLeaseFails() {
     Name name = fresh();
-    assertThatThrownBy(
-            () ->
-                tenure.withLease(
-                    name,
-                    DEFAULTS,
-                    lease -> {
-                      tenure.release(name, lease.token());
-                      return tenure.acquire(name);
-                    }))
+    assertThatThrownBy(() ->
+            tenure.withLease(
+                name,
+                DEFAULTS,
+                lease -> {
+                  tenure.release(name, lease.token());
+                  return tenure.acquire(name);
+                }))
         .isInstanceOf(LeaseLostException.class);
   }
 }

@@ -50,12 +50,11 @@ class EarlyTest {
     Name outer = Name.of("s", "outer");
     tenure.get(outer);
     cluster.fault(OUTAGE.always());
-    assertThatThrownBy(
-            () ->
-                tenure.once(
-                    outer,
-                    EARLY.timeout(Duration.ofSeconds(3)),
-                    lease -> tenure.once(NAME, EARLY, inner -> {})))
+    assertThatThrownBy(() ->
+            tenure.once(
+                outer,
+                EARLY.timeout(Duration.ofSeconds(3)),
+                lease -> tenure.once(NAME, EARLY, inner -> {})))
         .isInstanceOf(NotRecordedException.class)
         .hasMessageContaining("inner call");
     cluster.clearFaults();

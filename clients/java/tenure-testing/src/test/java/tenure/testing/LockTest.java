@@ -40,15 +40,14 @@ class LockTest {
   @Test
   void aLostLockInterruptsItsBlockAndIsAnError(Tenure tenure) {
     LockOptions brief = LockOptions.defaults().lease(Duration.ofSeconds(2));
-    assertThatThrownBy(
-            () ->
-                tenure.lock(
-                    NAME,
-                    brief,
-                    lock -> {
-                      tenure.release(NAME, lock.token());
-                      hang();
-                    }))
+    assertThatThrownBy(() ->
+            tenure.lock(
+                NAME,
+                brief,
+                lock -> {
+                  tenure.release(NAME, lock.token());
+                  hang();
+                }))
         .isInstanceOf(LeaseLostException.class);
     assertThat(Thread.interrupted()).isFalse();
   }
@@ -62,15 +61,14 @@ class LockTest {
     Logger log = Logger.getLogger("tenure");
     log.setFilter(entry -> warnings.add(entry.getMessage()));
     try {
-      assertThatThrownBy(
-              () ->
-                  tenure.withLease(
-                      NAME,
-                      Options.defaults(),
-                      lease -> {
-                        tenure.release(NAME, lease.token());
-                        return "done";
-                      }))
+      assertThatThrownBy(() ->
+              tenure.withLease(
+                  NAME,
+                  Options.defaults(),
+                  lease -> {
+                    tenure.release(NAME, lease.token());
+                    return "done";
+                  }))
           .isInstanceOf(LeaseLostException.class);
       tenure.withLease(
           NAME, Options.defaults(), lease -> tenure.complete(NAME, lease.token(), null));

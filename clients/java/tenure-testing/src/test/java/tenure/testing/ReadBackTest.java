@@ -61,10 +61,9 @@ class ReadBackTest {
     }
     assertThat(reasons).containsExactly("other_type", "other_type");
 
-    assertThatThrownBy(
-            () ->
-                tenure.once(
-                    NAME, Details.class, Options.defaults().strictResults(true), lease -> details))
+    assertThatThrownBy(() ->
+            tenure.once(
+                NAME, Details.class, Options.defaults().strictResults(true), lease -> details))
         .isInstanceOf(ResultNotEncodableException.class);
   }
 
@@ -73,27 +72,26 @@ class ReadBackTest {
     Map<String, UnaryOperator<String>> decoders = new LinkedHashMap<>();
     decoders.put("unreadable", text -> text.substring(99));
     decoders.put("not_kept", text -> text.substring(1));
-    decoders.forEach(
-        (reason, decoder) -> {
-          Codec<String> codec =
-              new Codec<>() {
-                @Override
-                public Payload encode(String value) {
-                  return Payload.ofText(value);
-                }
+    decoders.forEach((reason, decoder) -> {
+      Codec<String> codec =
+          new Codec<>() {
+            @Override
+            public Payload encode(String value) {
+              return Payload.ofText(value);
+            }
 
-                @Override
-                public String decode(Payload payload) {
-                  return decoder.apply(new String(payload.body(), UTF_8));
-                }
-              };
-          Name name = Name.of("s", reason);
-          assertThat(first(name, codec, "paid")).isEqualTo("paid");
-          assertThatThrownBy(() -> first(name, codec, "again"))
-              .isInstanceOfSatisfying(
-                  NoResultException.class,
-                  error -> assertThat(error.code()).isEqualTo("result_" + reason));
-        });
+            @Override
+            public String decode(Payload payload) {
+              return decoder.apply(new String(payload.body(), UTF_8));
+            }
+          };
+      Name name = Name.of("s", reason);
+      assertThat(first(name, codec, "paid")).isEqualTo("paid");
+      assertThatThrownBy(() -> first(name, codec, "again"))
+          .isInstanceOfSatisfying(
+              NoResultException.class,
+              error -> assertThat(error.code()).isEqualTo("result_" + reason));
+    });
     assertThat(reasons).containsExactly("unreadable", "not_kept");
   }
 }

@@ -114,11 +114,10 @@ class SecuredTest {
   void aNodeWithoutTlsIsNamed() {
     try (TestCluster cluster = TestCluster.start()) {
       Tenure tenure =
-          cluster.client(
-              settings ->
-                  settings
-                      .ca(Path.of(ready.get("ca").stringValue()))
-                      .dialTimeout(Duration.ofSeconds(30)));
+          cluster.client(settings ->
+              settings
+                  .ca(Path.of(ready.get("ca").stringValue()))
+                  .dialTimeout(Duration.ofSeconds(30)));
       assertThat(tenure.health().detail()).contains("it does not speak TLS");
     }
   }

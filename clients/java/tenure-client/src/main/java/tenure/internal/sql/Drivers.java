@@ -13,19 +13,17 @@ public final class Drivers {
   public static Optional<Boolean> isInTransaction(Connection db) {
     return postgresqlState(db)
         .map(state -> !state.equals("IDLE"))
-        .or(
-            () ->
-                get(db, "org.mariadb.jdbc.Connection", "getContext", "getServerStatus")
-                    .map(flags -> (((Number) flags).intValue() & 1) != 0))
-        .or(
-            () ->
-                get(
-                        db,
-                        "com.mysql.cj.jdbc.JdbcConnection",
-                        "getSession",
-                        "getServerSession",
-                        "inTransactionOnServer")
-                    .map(Boolean.TRUE::equals));
+        .or(() ->
+            get(db, "org.mariadb.jdbc.Connection", "getContext", "getServerStatus")
+                .map(flags -> (((Number) flags).intValue() & 1) != 0))
+        .or(() ->
+            get(
+                    db,
+                    "com.mysql.cj.jdbc.JdbcConnection",
+                    "getSession",
+                    "getServerSession",
+                    "inTransactionOnServer")
+                .map(Boolean.TRUE::equals));
   }
 
   /** Whether PostgreSQL will turn the commit into a rollback, without a round trip. */

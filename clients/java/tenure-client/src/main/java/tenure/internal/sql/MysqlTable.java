@@ -125,12 +125,9 @@ final class MysqlTable extends ReceiptTable {
   private Optional<Row> select(String sql, Session<?> db, Key key) throws SQLException {
     return db.query(named(sql), hex(key.scope()), hex(key.key()), hex(key.step())).stream()
         .findFirst()
-        .map(
-            row ->
-                new Row(
-                    text(row[0]),
-                    text(row[1]),
-                    new Result(bytes(row[2]), text(row[3]), text(row[4]))));
+        .map(row ->
+            new Row(
+                text(row[0]), text(row[1]), new Result(bytes(row[2]), text(row[3]), text(row[4]))));
   }
 
   @Override

@@ -13,15 +13,13 @@ public record Session<Tx>(ReceiptAdapter<Tx> adapter, Tx transaction) {
   /** A library may give a column as bytes. */
   public List<String[]> query(String sql, String... values) throws SQLException {
     return adapter.query(transaction, sql, values).stream()
-        .map(
-            row ->
-                Arrays.stream(row)
-                    .map(
-                        column ->
-                            column instanceof byte[] bytes
-                                ? new String(bytes, UTF_8)
-                                : Objects.toString(column, null))
-                    .toArray(String[]::new))
+        .map(row ->
+            Arrays.stream(row)
+                .map(column ->
+                    column instanceof byte[] bytes
+                        ? new String(bytes, UTF_8)
+                        : Objects.toString(column, null))
+                .toArray(String[]::new))
         .toList();
   }
 

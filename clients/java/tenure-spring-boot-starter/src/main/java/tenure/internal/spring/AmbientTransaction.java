@@ -40,11 +40,10 @@ public final class AmbientTransaction {
   /** In a test's transaction, a method counts as it would in production. */
   public static boolean mayWrite() {
     return open()
-        .map(
-            open ->
-                open.isOfTest()
-                    ? method().filter(status -> !status.isReadOnly()).isPresent()
-                    : open.mayWrite())
+        .map(open ->
+            open.isOfTest()
+                ? method().filter(status -> !status.isReadOnly()).isPresent()
+                : open.mayWrite())
         .orElseGet(AmbientTransaction::isUnsynchronized);
   }
 
@@ -75,10 +74,9 @@ public final class AmbientTransaction {
     return !TransactionSynchronizationManager.isActualTransactionActive()
         && !TransactionSynchronizationManager.isSynchronizationActive()
         && TransactionSynchronizationManager.getResourceMap().values().stream()
-            .anyMatch(
-                bound ->
-                    bound instanceof ResourceHolderSupport holder
-                        && holder.isSynchronizedWithTransaction());
+            .anyMatch(bound ->
+                bound instanceof ResourceHolderSupport holder
+                    && holder.isSynchronizedWithTransaction());
   }
 
   /** A {@code @Transactional} method joins a test's transaction, but has its own in production. */

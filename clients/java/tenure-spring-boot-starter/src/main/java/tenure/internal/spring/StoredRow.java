@@ -44,12 +44,11 @@ final class StoredRow {
     }
     if (type instanceof ComponentType embedded) {
       return IntStream.range(0, embedded.getSubtypes().length)
-          .anyMatch(
-              i ->
-                  hasChanged(
-                      path + "." + embedded.getPropertyNames()[i],
-                      embedded.getSubtypes()[i],
-                      embedded.getPropertyValue(loaded, i)));
+          .anyMatch(i ->
+              hasChanged(
+                  path + "." + embedded.getPropertyNames()[i],
+                  embedded.getSubtypes()[i],
+                  embedded.getPropertyValue(loaded, i)));
     }
     return type instanceof ManyToOneType reference
         && reference.isReferenceToPrimaryKey()

@@ -53,13 +53,12 @@ final class StoredValues {
     if (type instanceof ComponentType embedded && known != null && stored != null) {
       Type[] parts = embedded.getSubtypes();
       return IntStream.range(0, parts.length)
-          .anyMatch(
-              i ->
-                  differ(
-                      parts[i],
-                      embedded.getPropertyValue(known, i),
-                      embedded.getPropertyValue(stored, i),
-                      session));
+          .anyMatch(i ->
+              differ(
+                  parts[i],
+                  embedded.getPropertyValue(known, i),
+                  embedded.getPropertyValue(stored, i),
+                  session));
     }
     if (type.isEntityType()) {
       return type.isModified(stored, known, new boolean[] {true}, session);

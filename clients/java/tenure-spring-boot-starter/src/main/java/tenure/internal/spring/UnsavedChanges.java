@@ -106,11 +106,10 @@ final class UnsavedChanges {
   private static boolean hasListeners() {
     return TransactionSynchronizationManager.isSynchronizationActive()
         && TransactionSynchronizationManager.getSynchronizations().stream()
-            .anyMatch(
-                hook ->
-                    !(hook instanceof TransactionGuard
-                        || hook instanceof TransactionEnd
-                        || hook instanceof SpringTransaction.Hook));
+            .anyMatch(hook ->
+                !(hook instanceof TransactionGuard
+                    || hook instanceof TransactionEnd
+                    || hook instanceof SpringTransaction.Hook));
   }
 
   private boolean mayHaveChanges() {

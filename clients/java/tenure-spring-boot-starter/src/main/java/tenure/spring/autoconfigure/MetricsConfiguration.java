@@ -58,9 +58,8 @@ final class MetricsConfiguration {
   @Bean
   IdempotencyFilterCustomizer tenureRequestCounter() {
     return filter ->
-        filter.routeListener(
-            (route, outcome) ->
-                meters.counter("tenure.requests", "outcome", outcome, "route", route).increment());
+        filter.routeListener((route, outcome) ->
+            meters.counter("tenure.requests", "outcome", outcome, "route", route).increment());
   }
 
   private static String tagOf(String scope) {

@@ -93,12 +93,11 @@ final class AsyncRedelivery implements MethodInterceptor {
       this.message = message;
       this.arguments = arguments;
       var unused =
-          outcome.whenComplete(
-              (result, thrown) -> {
-                if (outcome.isCancelled() && running != null) {
-                  running.cancel(true);
-                }
-              });
+          outcome.whenComplete((result, thrown) -> {
+            if (outcome.isCancelled() && running != null) {
+              running.cancel(true);
+            }
+          });
     }
 
     /** The result of a {@code KafkaHandler} method also names where its reply goes. */
@@ -121,14 +120,13 @@ final class AsyncRedelivery implements MethodInterceptor {
                       ClassUtils.getMethod(value.getClass(), "toFuture"), value);
       running = future;
       var unused =
-          future.whenComplete(
-              (result, thrown) -> {
-                if (thrown == null) {
-                  outcome.complete(result);
-                } else {
-                  failed(thrown);
-                }
-              });
+          future.whenComplete((result, thrown) -> {
+            if (thrown == null) {
+              outcome.complete(result);
+            } else {
+              failed(thrown);
+            }
+          });
       return true;
     }
 

@@ -35,9 +35,8 @@ final class Redelivery {
   /** Makes the next poll begin with these records. */
   void rewind(Iterable<? extends ConsumerRecord<?, ?>> records, Consumer<?, ?> consumer) {
     Map<TopicPartition, Long> first = new HashMap<>();
-    records.forEach(
-        one ->
-            first.merge(new TopicPartition(one.topic(), one.partition()), one.offset(), Math::min));
+    records.forEach(one ->
+        first.merge(new TopicPartition(one.topic(), one.partition()), one.offset(), Math::min));
     SeekUtils.seekPartitions(consumer, first, new LogAccessor(LOG));
   }
 

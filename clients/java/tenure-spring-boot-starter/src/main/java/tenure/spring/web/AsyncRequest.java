@@ -64,14 +64,13 @@ final class AsyncRequest extends HttpServletRequestWrapper {
 
     @Override
     public void complete() {
-      disconnect.endCycle(
-          () -> {
-            try {
-              exchange.completeAsync();
-            } finally {
-              real.complete();
-            }
-          });
+      disconnect.endCycle(() -> {
+        try {
+          exchange.completeAsync();
+        } finally {
+          real.complete();
+        }
+      });
     }
 
     @Override

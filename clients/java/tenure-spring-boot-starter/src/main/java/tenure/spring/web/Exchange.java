@@ -150,31 +150,30 @@ final class Exchange implements AsyncListener {
     AtomicBoolean hasReturned = new AtomicBoolean();
     AtomicReference<Exception> denial = new AtomicReference<>();
     try {
-      receipt.run(
-          transaction -> {
-            hasBegun.set(true);
-            answers.count("ran");
-            try {
-              chain.doFilter(request, held);
-            } catch (ServletException | RuntimeException thrown) {
-              if (!Statuses.isDenial(thrown) || transaction.failure().isPresent()) {
-                throw thrown;
-              }
-              if (Statuses.isAccessDenied(thrown)
-                  && request.getUserPrincipal() != null
-                  && transaction.mayHaveWritten()) {
-                // Spring Security's own 403 would come too late for the receipt.
-                held.sendError(HttpServletResponse.SC_FORBIDDEN);
-              } else {
-                // Spring Security responds later, and the handler may have counted a failed login.
-                denial.set(thrown);
-                hasReturned.set(true);
-                return null;
-              }
-            }
+      receipt.run(transaction -> {
+        hasBegun.set(true);
+        answers.count("ran");
+        try {
+          chain.doFilter(request, held);
+        } catch (ServletException | RuntimeException thrown) {
+          if (!Statuses.isDenial(thrown) || transaction.failure().isPresent()) {
+            throw thrown;
+          }
+          if (Statuses.isAccessDenied(thrown)
+              && request.getUserPrincipal() != null
+              && transaction.mayHaveWritten()) {
+            // Spring Security's own 403 would come too late for the receipt.
+            held.sendError(HttpServletResponse.SC_FORBIDDEN);
+          } else {
+            // Spring Security responds later, and the handler may have counted a failed login.
+            denial.set(thrown);
             hasReturned.set(true);
-            return responseToCommit(transaction);
-          });
+            return null;
+          }
+        }
+        hasReturned.set(true);
+        return responseToCommit(transaction);
+      });
     } catch (Exception e) {
       if (hasBegun.get() && !hasReturned.get()) {
         hasThrown = true;

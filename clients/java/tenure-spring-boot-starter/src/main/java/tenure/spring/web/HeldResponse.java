@@ -444,14 +444,13 @@ final class HeldResponse extends TrackedResponse {
 
     @Override
     public void setWriteListener(WriteListener listener) {
-      async.execute(
-          () -> {
-            try {
-              listener.onWritePossible();
-            } catch (IOException | RuntimeException e) {
-              listener.onError(e);
-            }
-          });
+      async.execute(() -> {
+        try {
+          listener.onWritePossible();
+        } catch (IOException | RuntimeException e) {
+          listener.onError(e);
+        }
+      });
     }
   }
 

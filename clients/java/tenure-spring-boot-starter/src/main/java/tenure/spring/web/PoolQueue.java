@@ -40,13 +40,12 @@ final class PoolQueue {
   private static Map<Class<?>, Method> installedPools() {
     Map<Class<?>, Method> pools = new HashMap<>();
     ClassLoader loader = PoolQueue.class.getClassLoader();
-    SIZE_GETTERS.forEach(
-        (name, getter) -> {
-          if (ClassUtils.isPresent(name, loader)) {
-            Class<?> type = ClassUtils.resolveClassName(name, loader);
-            pools.put(type, ClassUtils.getMethod(type, getter));
-          }
-        });
+    SIZE_GETTERS.forEach((name, getter) -> {
+      if (ClassUtils.isPresent(name, loader)) {
+        Class<?> type = ClassUtils.resolveClassName(name, loader);
+        pools.put(type, ClassUtils.getMethod(type, getter));
+      }
+    });
     return pools;
   }
 

@@ -100,14 +100,12 @@ record RequestBody(byte[] bytes, boolean isRebuilt) {
     StringJoiner form = new StringJoiner("&");
     request
         .getParameterMap()
-        .forEach(
-            (name, values) -> {
-              // The values of the query come first.
-              for (int i = ofQuery.getOrDefault(name, List.of()).size(); i < values.length; i++) {
-                form.add(
-                    URLEncoder.encode(name, UTF_8) + "=" + URLEncoder.encode(values[i], UTF_8));
-              }
-            });
+        .forEach((name, values) -> {
+          // The values of the query come first.
+          for (int i = ofQuery.getOrDefault(name, List.of()).size(); i < values.length; i++) {
+            form.add(URLEncoder.encode(name, UTF_8) + "=" + URLEncoder.encode(values[i], UTF_8));
+          }
+        });
     return form.toString().getBytes(UTF_8);
   }
 

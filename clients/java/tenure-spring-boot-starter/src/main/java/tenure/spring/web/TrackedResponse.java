@@ -48,14 +48,13 @@ abstract class TrackedResponse extends HttpServletResponseWrapper {
     if (locale != null && !outer.containsKey("content-language")) {
       own.add(new Header("content-language", locale.toLanguageTag()));
     }
-    outer.forEach(
-        (name, before) -> {
-          List<String> values = new ArrayList<>(getHeaders(name));
-          before.forEach(values::remove);
-          if (!name.equals("content-type")) {
-            values.forEach(value -> own.add(new Header(name, value)));
-          }
-        });
+    outer.forEach((name, before) -> {
+      List<String> values = new ArrayList<>(getHeaders(name));
+      before.forEach(values::remove);
+      if (!name.equals("content-type")) {
+        values.forEach(value -> own.add(new Header(name, value)));
+      }
+    });
     return own;
   }
 

@@ -163,13 +163,12 @@ final class BatchTest {
   }
 
   private void failOnceAndThenWait() {
-    listen(
-        records -> {
-          if (deliveries.get() == 1) {
-            throw new IllegalStateException("the application's own");
-          }
-          records.forEach(this::pack);
-        });
+    listen(records -> {
+      if (deliveries.get() == 1) {
+        throw new IllegalStateException("the application's own");
+      }
+      records.forEach(this::pack);
+    });
     until(() -> deliveries.get() > 3 * RETRIES || !recovered.isEmpty());
   }
 
@@ -200,18 +199,17 @@ final class BatchTest {
   @Test
   void aBatchThatAlwaysFailsReachesItsRecovererAlthoughEachFailureLeavesItsKeyHeld() {
     AtomicInteger runs = new AtomicInteger();
-    listen(
-        records -> {
-          if (deliveries.get() % 3 == 0) {
-            CLUSTER.advance(Duration.ofSeconds(31));
-          }
-          packer.pack(
-              records.get(0),
-              () -> {
-                runs.incrementAndGet();
-                throw new UnsureException("the application's own");
-              });
-        });
+    listen(records -> {
+      if (deliveries.get() % 3 == 0) {
+        CLUSTER.advance(Duration.ofSeconds(31));
+      }
+      packer.pack(
+          records.get(0),
+          () -> {
+            runs.incrementAndGet();
+            throw new UnsureException("the application's own");
+          });
+    });
     assertEnd(List.of(), ALL);
     assertThat(runs).hasValue(1 + RETRIES);
   }
@@ -239,22 +237,19 @@ final class BatchTest {
     if (shape.equals("not retried")) {
       handler.addNotRetryableExceptions(FingerprintMismatchException.class);
     }
-    listen(
-        records -> {
-          if (shape.equals("in a retry") && deliveries.get() == 1) {
-            throw new IllegalStateException("the application's own");
-          }
-          for (var record : records) {
-            if (shape.equals("parsed")) {
-              packer.pack(
-                  topic + record.value(),
-                  "order " + record.value(),
-                  () -> packed.add(record.value()));
-            } else {
-              pack(record);
-            }
-          }
-        });
+    listen(records -> {
+      if (shape.equals("in a retry") && deliveries.get() == 1) {
+        throw new IllegalStateException("the application's own");
+      }
+      for (var record : records) {
+        if (shape.equals("parsed")) {
+          packer.pack(
+              topic + record.value(), "order " + record.value(), () -> packed.add(record.value()));
+        } else {
+          pack(record);
+        }
+      }
+    });
     assertEnd(List.of("0", "1", "3", "4", "5"), List.of("2"));
   }
 
@@ -275,19 +270,16 @@ final class BatchTest {
     List<Integer> intercepted = new CopyOnWriteArrayList<>();
     configure =
         () ->
-            container.setBatchInterceptor(
-                (records, consumer) -> {
-                  intercepted.add(records.count());
-                  return records;
-                });
-    listen(
-        records ->
-            records.forEach(
-                record ->
-                    packer.pack(
-                        record.value().equals("2") ? "null" : record.key(),
-                        record.value(),
-                        () -> packed.add(record.value()))));
+            container.setBatchInterceptor((records, consumer) -> {
+              intercepted.add(records.count());
+              return records;
+            });
+    listen(records ->
+        records.forEach(record ->
+            packer.pack(
+                record.value().equals("2") ? "null" : record.key(),
+                record.value(),
+                () -> packed.add(record.value()))));
     assertEnd(List.of("0", "1", "3", "4", "5"), List.of("2"));
     assertThat(intercepted).startsWith(6, 1).hasSize(deliveries.get());
   }
@@ -331,16 +323,15 @@ final class BatchTest {
   void theManualsListenerNamesTheRecordItselfAndRetryLaterIsRedelivered() {
     client.acquire(name("1"));
     packer.pack(name("2").key(), "another order", () -> {});
-    listen(
-        records -> {
-          for (var record : records) {
-            try {
-              ship(record);
-            } catch (RuntimeException error) {
-              throw new BatchListenerFailedException("not shipped", error, record);
-            }
-          }
-        });
+    listen(records -> {
+      for (var record : records) {
+        try {
+          ship(record);
+        } catch (RuntimeException error) {
+          throw new BatchListenerFailedException("not shipped", error, record);
+        }
+      }
+    });
     until(() -> deliveries.get() > 3 * RETRIES || !recovered.isEmpty());
     CLUSTER.advance(Duration.ofSeconds(31));
     assertEnd(List.of("0", "1", "3", "4", "5"), List.of("2"));

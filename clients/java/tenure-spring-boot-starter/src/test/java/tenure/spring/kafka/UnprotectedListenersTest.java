@@ -93,9 +93,8 @@ final class UnprotectedListenersTest {
             AutoConfigurations.of(TenureAutoConfiguration.class, KafkaAutoConfiguration.class))
         .withUserConfiguration(Methods.class, listener)
         .withPropertyValues("tenure.endpoints=127.0.0.1:1")
-        .run(
-            context ->
-                assertThat(context).getFailure().hasStackTraceContaining("call Tenure.consume"));
+        .run(context ->
+            assertThat(context).getFailure().hasStackTraceContaining("call Tenure.consume"));
   }
 
   static class Optionals {

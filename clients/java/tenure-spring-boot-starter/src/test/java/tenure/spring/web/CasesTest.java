@@ -74,11 +74,10 @@ final class CasesTest {
             .anyHost(settings.has("any_host"))
             .unstoredHeaders(
                 settings.path("unstored_headers").valueStream().map(JsonNode::asString).toList())
-            .principal(
-                request ->
-                    request.getAttribute("anonymous") == null
-                        ? request.getUserPrincipal()
-                        : IdempotencyFilter.ANONYMOUS);
+            .principal(request ->
+                request.getAttribute("anonymous") == null
+                    ? request.getUserPrincipal()
+                    : IdempotencyFilter.ANONYMOUS);
     settings.optional("request_limit").ifPresent(bytes -> builder.requestLimit(bytes.asInt()));
     settings.optional("response_limit").ifPresent(bytes -> builder.responseLimit(bytes.asInt()));
     IdempotencyFilter filter = builder.build();
@@ -140,10 +139,9 @@ final class CasesTest {
     }
     answer
         .path("headers")
-        .forEach(
-            field ->
-                assertThat(response.getHeaders(field.get(0).asString()))
-                    .contains(field.get(1).asString()));
+        .forEach(field ->
+            assertThat(response.getHeaders(field.get(0).asString()))
+                .contains(field.get(1).asString()));
     answer
         .path("without")
         .forEach(name -> assertThat(response.getHeaders(name.asString())).isEmpty());

@@ -108,23 +108,21 @@ final class Service {
       ServletRequest request, ServletResponse response, FilterChain chain)
       throws IOException, ServletException {
     Map.of("X-Request-Id", "X-Request-Id", "Origin", "Access-Control-Allow-Origin")
-        .forEach(
-            (from, to) -> {
-              String value = ((HttpServletRequest) request).getHeader(from);
-              if (value != null) {
-                ((HttpServletResponse) response).setHeader(to, value);
-              }
-            });
+        .forEach((from, to) -> {
+          String value = ((HttpServletRequest) request).getHeader(from);
+          if (value != null) {
+            ((HttpServletResponse) response).setHeader(to, value);
+          }
+        });
     chain.doFilter(request, response);
   }
 
   private static IdempotencyFilter filter(Tenure client, JsonNode step) {
     var filter = IdempotencyFilter.builder(client, step.get("service").asString());
-    filter.principal(
-        request -> {
-          String field = request.getHeader("X-Principal");
-          return field == null ? null : JsonMapper.shared().readValue(field, Object.class);
-        });
+    filter.principal(request -> {
+      String field = request.getHeader("X-Principal");
+      return field == null ? null : JsonMapper.shared().readValue(field, Object.class);
+    });
     step.optional("lease_ms").ifPresent(ms -> filter.lease(Duration.ofMillis(ms.asLong())));
     step.optional("wait_ms").ifPresent(ms -> filter.waitUpTo(Duration.ofMillis(ms.asLong())));
     step.optional("running_limit").ifPresent(limit -> filter.runningLimit(limit.asInt()));
@@ -140,18 +138,16 @@ final class Service {
     switch (name) {
       case "store" -> filter.storesIf(response -> told(mode, !response.text().contains("again")));
       case "strip" ->
-          filter.strip(
-              response -> {
-                String body = new String(response.body(), ISO_8859_1).replace("secret", "******");
-                return told(
-                    mode, response.withoutHeaders("X-Secret").withBody(body.getBytes(ISO_8859_1)));
-              });
+          filter.strip(response -> {
+            String body = new String(response.body(), ISO_8859_1).replace("secret", "******");
+            return told(
+                mode, response.withoutHeaders("X-Secret").withBody(body.getBytes(ISO_8859_1)));
+          });
       case "refusal" ->
-          filter.refusal(
-              problem -> {
-                String body = "{\"refused\":\"" + problem.code() + "\"}";
-                return told(mode, new Problem.Body("application/json", body.getBytes(UTF_8)));
-              });
+          filter.refusal(problem -> {
+            String body = "{\"refused\":\"" + problem.code() + "\"}";
+            return told(mode, new Problem.Body("application/json", body.getBytes(UTF_8)));
+          });
       case "fingerprint" ->
           filter.fingerprint((request, body) -> told(mode, request.getHeader("X-Fingerprint")));
       default -> throw new IllegalArgumentException("no hook is named " + name);
@@ -249,20 +245,19 @@ final class Service {
         List<byte[]> chunks, HttpServletRequest request, HttpServletResponse response) {
       AsyncContext context = request.startAsync();
       context.setTimeout(0);
-      context.start(
-          () -> {
-            try {
-              write(chunks.subList(0, 1), response, true);
-              if (gate.apply(Map.of("in", "stream")).path("then").asString("").equals("throw")) {
-                throw new IOException("the stream is told to fail");
-              }
-              write(chunks.subList(1, chunks.size()), response, true);
-            } catch (IOException e) {
-              IdempotencyFilter.reportIncomplete(request);
-            } finally {
-              context.complete();
-            }
-          });
+      context.start(() -> {
+        try {
+          write(chunks.subList(0, 1), response, true);
+          if (gate.apply(Map.of("in", "stream")).path("then").asString("").equals("throw")) {
+            throw new IOException("the stream is told to fail");
+          }
+          write(chunks.subList(1, chunks.size()), response, true);
+        } catch (IOException e) {
+          IdempotencyFilter.reportIncomplete(request);
+        } finally {
+          context.complete();
+        }
+      });
     }
   }
 }
