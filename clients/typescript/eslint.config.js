@@ -36,4 +36,9 @@ export default defineConfig(
       ],
     },
   },
+  {
+    files: ["examples/{checkout,payments}.ts"],
+    // @types/node declares `process` as an interface, although it is an EventEmitter.
+    rules: { "@typescript-eslint/no-unsafe-class-instance-assignment": "off" },
+  },
 );

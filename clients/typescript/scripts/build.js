@@ -31,7 +31,7 @@ if (!existsSync(TSC)) {
 if (existsSync(STAMP) && readFileSync(STAMP, "utf8") === digest()) process.exit();
 
 const { default: ts } = await import("typescript");
-const compilerOptions = { target: "ES2022", module: "CommonJS", removeComments: true };
+const compilerOptions = { target: "ES2025", module: "CommonJS", removeComments: true };
 // Each module of the heartbeat thread comes after those that it imports. They find each other by
 // file name, without the folder.
 const modules = [

@@ -263,6 +263,7 @@ export class Checkout<Tx, Quote, Args extends unknown[]> {
     return async (tx) => {
       let [placed, why]: [object | null, string] = [null, "order resolved to null"];
       try {
+        // eslint-disable-next-line @typescript-eslint/no-unnecessary-condition -- JavaScript may return undefined
         placed = (await order(tx, quote as JsonForm<Quote>, charge)) ?? null;
       } catch (error) {
         const { name, status, statusCode } = Object(error) as Record<string, unknown>;

@@ -68,7 +68,7 @@ export function drizzleAdapter<Tx extends DrizzleTransaction>(
 ): ReceiptAdapter<Tx> {
   // A nested transaction is only a savepoint, and calls on one connection would share a transaction.
   const { $client } = Object(db) as { $client: Pool };
-  const has = (member: string) => member in Object($client);
+  const has = (member: string) => member in (Object($client) as object);
   const [isPg, isMySql, isPostgresJs] = [has("totalCount"), has("getConnection"), has("reserve")];
   if (!isPg && !isMySql && !isPostgresJs) {
     const detail =

@@ -154,7 +154,9 @@ function hold(reply: FastifyReply, running: Running): void {
     if (!reply.raw.headersSent) {
       notice(payload);
       const isResponse = Object.prototype.toString.call(payload) === "[object Response]";
-      const isStream = ["pipe", "getReader"].some((method) => method in Object(payload));
+      const isStream = ["pipe", "getReader"].some(
+        (method) => method in (Object(payload) as object),
+      );
       hasStreamed ||= isResponse
         ? (payload as Response).status < 400
         : isStream && reply.raw.statusCode < 400;

@@ -6,10 +6,10 @@ import { after, test } from "node:test";
 
 import { MeterProvider } from "@opentelemetry/sdk-metrics";
 import {
-  BasicTracerProvider,
+  TracerProvider,
   InMemorySpanExporter,
   SimpleSpanProcessor,
-} from "@opentelemetry/sdk-trace-base";
+} from "@opentelemetry/sdk-trace";
 
 import { idempotency } from "../src/fetch.js";
 import {
@@ -192,8 +192,8 @@ test("a call has the spans and events of once, however many attempts it makes", 
   const events: string[] = [];
   const { client, node } = scripted([], { observer: ({ what }) => events.push(what) });
   const exporter = new InMemorySpanExporter();
-  const spanProcessors = [new SimpleSpanProcessor(exporter)];
-  const tracerProvider = new BasicTracerProvider({ spanProcessors });
+  const spanProcessors = [new SimpleSpanProcessor({ exporter })];
+  const tracerProvider = new TracerProvider({ spanProcessors });
   instrument(client, { tracerProvider, meterProvider: new MeterProvider() });
   node.steps.push(refusal(507, "storage_full"), refusal(507, "storage_full"));
   await client.consume("s", "k", nothing);

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, describe, test } from "node:test";
 
-import type { Client, ClientOptions } from "../src/index.js";
+import type { ClientOptions } from "../src/index.js";
 import { type TestCluster, startTestCluster } from "../src/testing.js";
 import { until } from "./conditions.js";
 import {
@@ -51,7 +51,7 @@ const { cases } = JSON.parse(readFileSync(TABLE, "utf8")) as { cases: Case[] };
 const cluster: TestCluster = await startTestCluster();
 after(() => cluster.stop());
 const quiet: ClientOptions = { log: { info: () => undefined, warn: () => undefined } };
-const client: Client = cluster.client(quiet);
+const client = cluster.client(quiet);
 /** A call with it gives up at its first `no_leader`, which asks for a pause of a second. */
 const HASTY: ClientOptions = { ...quiet, timeoutMs: 1000 };
 const log = { warn: () => undefined };

@@ -4,7 +4,6 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 
-import type { Client } from "../src/index.js";
 import { latch } from "./conditions.js";
 import { Node, endingAt } from "./scripted.js";
 
@@ -17,7 +16,7 @@ writeFileSync(file, `const { accountOf, after, client, pay } = globalThis.route;
 
 test("a shutdown waits until the response for a disconnected client is stored", async () => {
   const [node, begun, paid, tasks] = [new Node(), latch(), latch(), [] as Promise<unknown>[]];
-  const client: Client = node.client();
+  const client = node.client();
   const pay = () => (begun.open(), paid.opened.then(() => new Response("paid")));
   const after = (task: Promise<unknown>) => tasks.push(task);
   Object.assign(globalThis, { route: { accountOf: () => "ada", after, client, pay } });

@@ -6,14 +6,18 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { after, before, test } from "node:test";
 
-import { type MeterProvider as Meters, type TracerProvider, context } from "@opentelemetry/api";
+import {
+  type MeterProvider as Meters,
+  type TracerProvider as Tracers,
+  context,
+} from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import { MeterProvider, MetricReader } from "@opentelemetry/sdk-metrics";
 import {
-  BasicTracerProvider,
+  TracerProvider,
   InMemorySpanExporter,
   SimpleSpanProcessor,
-} from "@opentelemetry/sdk-trace-base";
+} from "@opentelemetry/sdk-trace";
 import { Client, newAttempt } from "../src/index.js";
 import { type IdempotencyOptions, idempotency } from "../src/fetch.js";
 import { instrument } from "../src/opentelemetry.js";
@@ -56,8 +60,8 @@ class Reader extends MetricReader {
 function instrumented(includeKeys = false) {
   const client = new Client(dev.ready.nodes.map(({ http }) => http));
   const [exporter, reader] = [new InMemorySpanExporter(), new Reader()];
-  const tracerProvider = new BasicTracerProvider({
-    spanProcessors: [new SimpleSpanProcessor(exporter)],
+  const tracerProvider = new TracerProvider({
+    spanProcessors: [new SimpleSpanProcessor({ exporter })],
   });
   instrument(client, {
     tracerProvider,
@@ -221,7 +225,7 @@ test("a broken SDK changes no call", async () => {
   instrument(client, {
     tracerProvider: {
       getTracer: () => ({ startSpan: fail, startActiveSpan: fail }),
-    } satisfies TracerProvider,
+    } satisfies Tracers,
     meterProvider: { getMeter: () => meter } as unknown as Meters,
   });
   const result = await client.lock("broken", "lock", () => client.once("broken", "k", () => 1));

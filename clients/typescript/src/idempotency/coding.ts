@@ -69,7 +69,8 @@ async function decode(body: Uint8Array, coding: string): Promise<Uint8Array> {
       });
     });
   }
-  const stream = new Blob([body]).stream().pipeThrough(new DecompressionStream(coding as "gzip"));
+  const blob = new Blob([body as Uint8Array<ArrayBuffer>]);
+  const stream = blob.stream().pipeThrough(new DecompressionStream(coding as "gzip"));
   const chunks: Uint8Array[] = [];
   let size = 0;
   for await (const chunk of stream as ReadableStream<Uint8Array>) {

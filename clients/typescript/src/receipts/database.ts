@@ -37,7 +37,7 @@ export class Database<Tx = unknown> {
 
   constructor(db: Db<Tx>) {
     this.given = db;
-    const isAdapter = "dialect" in Object(db) && "transaction" in db && "query" in db;
+    const isAdapter = "dialect" in (Object(db) as object) && "transaction" in db && "query" in db;
     this.adapter = (isAdapter ? db : pgAdapter(db as PgClient)) as ReceiptAdapter<Tx>;
     if (typeof this.adapter.dialect !== "string") {
       throw new InvalidArgument("must be an adapter, such as drizzleAdapter(db)", "db");

@@ -76,7 +76,7 @@ function guardClient<C extends PgClient>(client: C, guard: QueryGuard): C {
   const query = (...given: unknown[]): unknown => {
     const send = () => client.query(...(given as [string]));
     // A cursor or a stream is returned as it is.
-    if ("submit" in Object(given[0])) {
+    if ("submit" in (Object(given[0]) as object)) {
       guard.check(textOf(given[0]));
       return send();
     }
@@ -170,7 +170,7 @@ class Session<C extends PgClient> {
 }
 
 function isPool<C extends PgClient>(db: PgPool<C> | C): db is PgPool<C> {
-  return "totalCount" in Object(db);
+  return "totalCount" in (Object(db) as object);
 }
 
 function checkClient<C extends PgClient>(db: C): C {

@@ -41,7 +41,7 @@ export interface Codec {
  *
  * An action that returns nothing leaves no payload, and a record without one reads as undefined.
  */
-export const json: Codec = jsonWith({});
+export const json = jsonWith({});
 
 /** Makes a JSON codec. With `dates: "text"`, a `Date` is replayed as its ISO string instead of a `Date`. */
 export function jsonWith({ dates = "date" }: { readonly dates?: "date" | "text" }): Codec {
