@@ -300,7 +300,7 @@ impl Machine {
         let storage = storage.map_err(|error| format!("cannot open: {error}"))?;
         let (log, state) = (storage.log.clone(), storage.state.clone());
         let running = Running { log, state, node: Weak::new(), leader_time: None, bound: None };
-        *self.running.lock() = Some(running).filter(|_| !self.is_foreign());
+        *self.running.lock() = (!self.is_foreign()).then_some(running);
         let fail = storage.fail.clone();
         let setup = Setup {
             storage,

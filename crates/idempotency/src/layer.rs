@@ -53,6 +53,7 @@ impl IdempotencyLayer {
     ///
     /// # Errors
     /// The layer's refusal of a body that is over its limit, or has broken off.
+    #[expect(clippy::result_large_err, reason = "a refusal is a response, which is sent at once")]
     pub async fn read_body<B>(&self, body: B) -> Result<Bytes, Refusal>
     where
         B: Body<Error: Into<Box<dyn std::error::Error + Send + Sync>>>,

@@ -57,7 +57,7 @@ impl Args {
             Ok(problem) => return nodes::print(format, &problem),
             Err(code) => return Ok(code),
         };
-        nodes::print(format, &answer)?;
+        let success = nodes::print(format, &answer)?;
         let page: Value = serde_json::from_slice(&answer.body)?;
         let Some(scope) = page.pointer("/records/0/scope").and_then(Value::as_str) else {
             say(format_args!(
@@ -73,7 +73,7 @@ impl Args {
                 (shell::command("history"), [scope, &find.key].map(quoted));
             say(format_args!("\nWhat happened to it: {history} -- {scope} {key}"));
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(success)
     }
 }
 

@@ -64,6 +64,7 @@ pub(crate) struct SendLimits {
 }
 
 /// Sends a request once, to `home` or else by the route. `ask` makes it from the wait that is left.
+#[expect(clippy::result_large_err, reason = "a failure is handled at once, and never passed on")]
 pub(crate) async fn send(
     route: &Arc<Route>,
     home: Option<Arc<Connection>>,
@@ -121,6 +122,7 @@ fn may_grant(ask: &Ask, extension: Option<&Extension>) -> bool {
 /// nothing is sent. A new connection may take up to `connect`, and the answer up to `budget`. If
 /// there is no answer in time, the next send uses another node. The connection stays open, because
 /// other calls may have more time.
+#[expect(clippy::result_large_err, reason = "a failure is handled at once, and never passed on")]
 pub(crate) async fn send_late(
     route: &Arc<Route>,
     home: Option<Arc<Connection>>,

@@ -58,6 +58,10 @@ impl Waiter {
         }
     }
 
+    #[expect(
+        clippy::result_large_err,
+        reason = "the error hands the attempt back for the next try"
+    )]
     async fn take(self, answered: Result<Answered, CallError>, own: OwnAttempt) -> Tried {
         let Self { client, acquire: Acquire { name, fingerprint, .. }, terms, .. } = self;
         let has_stray_send = answered.as_ref().is_ok_and(|answered| answered.has_stray_send);

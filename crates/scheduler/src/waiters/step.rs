@@ -183,7 +183,7 @@ impl<W: Clone> Waiters<W> {
             waiter.has_other_free_slots = survey.free.len() > 1;
             return Step::Propose { reservation, must_pay };
         }
-        self.set_sleeping(&waiter.id, Some(term).filter(|_| !is_urgent));
+        self.set_sleeping(&waiter.id, (!is_urgent).then_some(term));
         Step::Sleep { expiry_ms: survey.next_expiry_ms.filter(|_| waiter.turn == Turn::First) }
     }
 

@@ -63,9 +63,8 @@ pub(super) fn seal_entry(entry: &LogEntry, version: ClusterVersion) -> io::Resul
 }
 
 fn without_zero_sectors(sealed: Vec<u8>) -> Vec<u8> {
-    let is_zero = |run: &[u8]| run.iter().all(|byte| *byte == 0);
     // A sector (512 bytes) of zeros would contain at least one of these chunks.
-    if sealed.chunks_exact(RUN).any(is_zero) { stuff(&sealed) } else { sealed }
+    if sealed.as_chunks().0.contains(&[0; RUN]) { stuff(&sealed) } else { sealed }
 }
 
 fn stuff(sealed: &[u8]) -> Vec<u8> {
