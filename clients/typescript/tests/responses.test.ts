@@ -41,6 +41,8 @@ const WRITES: Record<string, Write> = {
   "a stream": (r) => Readable.from(Array.from({ length: 50 }, () => "x".repeat(100))).pipe(r),
   "reused bytes": async (r) => {
     const bytes = Buffer.from("a");
+    // Node.js joins the writes of one tick into one chunk, and a held response is written in one tick.
+    r.setHeader("content-length", 2);
     await new Promise((done) => r.write(bytes, done));
     r.end(bytes.fill("b"));
   },
