@@ -16,7 +16,6 @@ export async function until<T>(condition: () => T | Promise<T>): Promise<Exclude
 
 /** A promise that the test resolves. */
 export function latch(): { opened: Promise<void>; open: () => void } {
-  let open = (): void => undefined;
-  const opened = new Promise<void>((resolve) => (open = resolve));
+  const { promise: opened, resolve: open }: PromiseWithResolvers<void> = Promise.withResolvers();
   return { opened, open };
 }

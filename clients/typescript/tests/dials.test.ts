@@ -17,8 +17,7 @@ const transport: Transport = (_address, { method }, _credential, observer) => {
     return { answer, cancel: String };
   }
   observer.dialling();
-  let cancel: (why: Error) => void = String;
-  const answer = new Promise<never>((_, reject) => (cancel = reject));
+  const { promise: answer, reject: cancel } = Promise.withResolvers<never>();
   return { answer, cancel };
 };
 

@@ -83,10 +83,7 @@ test("a duplicate that may not wait is told who runs it", async () => {
 
 test("after an error, a duplicate that waits has its own try", async () => {
   const key = newAttempt();
-  let go = (): void => undefined;
-  const mayGo = new Promise<void>((resolve) => {
-    go = resolve;
-  });
+  const { promise: mayGo, resolve: go }: PromiseWithResolvers<void> = Promise.withResolvers();
   const first = client.once("once", key, async () => {
     await mayGo;
     throw new Error("first");

@@ -55,17 +55,6 @@ test("a runtime that isolates its requests shares nothing", async () => {
   assert.equal(await run(burst("isolated", 5) + count, before), "5\n5");
 });
 
-test("the middleware slows promises down only while a handler with a key runs", async () => {
-  const program = `const { executionAsyncId } = await import("node:async_hooks");
-    const { idempotency } = await import("tenure/fetch");
-    const arePromisesTracked = () => Promise.resolve().then(() => executionAsyncId() > 0);
-    const handle = idempotency(client, "shop", () => "ada")(() => new Response());
-    await handle(new Request("http://shop/", { method: "POST", headers: { "idempotency-key": "k" } }));
-    await new Promise(setImmediate);
-    console.log(await arePromisesTracked());`;
-  assert.equal(await run(program), "false");
-});
-
 test("a normal exit records a result that was returned early", async () => {
   await cluster.fault({ answer: "no_leader" }, { op: "complete", scope: "early", times: 3 });
   await run('await client.once("early", "k", () => 1, { returnEarly: true });');

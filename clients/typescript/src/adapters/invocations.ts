@@ -25,7 +25,7 @@ export interface Invocation<State> {
  * started before its first `await`, and those that its caller has started before.
  */
 const context = new AsyncLocalStorage<readonly Invocation<unknown>[]>();
-/** From Node.js 24 on, promises only have async ids while there is a hook. */
+/** Promises only have async ids while there is a hook. */
 const hook = createHook({ init: () => undefined });
 
 export class Invocations<State> {

@@ -8,19 +8,10 @@ interface Handler {
 }
 
 const handlers = new Context<Handler>();
-const watched = new Set<Handler>();
 
-/** Watches the calls in `work` until {@link stopWatching}. */
+/** Watches the calls in `work`. */
 export function watchForBusy<R>(handler: Handler, work: () => R): R {
-  watched.add(handler);
   return handlers.run(handler, work);
-}
-
-/** Between deduplicated requests, the other requests do not pay for the context. */
-export function stopWatching(handler: Handler): void {
-  if (watched.delete(handler) && watched.size === 0) {
-    handlers.pause();
-  }
 }
 
 export function rethrowNoted(error: unknown): never {

@@ -25,8 +25,9 @@ export class Semaphore {
    * be called twice, or undefined after `ms`. An abort throws its reason.
    */
   async enter(limit: number, ms: number, signal?: AbortSignal): Promise<(() => void) | undefined> {
-    const ticket: Ticket = { limit, admit: () => undefined };
-    const admitted = new Promise<void>((resolve) => (ticket.admit = resolve));
+    const { promise: admitted, resolve: admit }: PromiseWithResolvers<void> =
+      Promise.withResolvers();
+    const ticket: Ticket = { limit, admit };
     const leave = () => {
       this.#waiting.delete(ticket);
       this.#admitted.delete(ticket);

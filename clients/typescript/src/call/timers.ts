@@ -196,7 +196,7 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return within(new Promise<void>(() => undefined), ms, undefined, signal);
 }
 
-/** As `AbortSignal.any`, which in Node.js 20 leaks an entry for each use of a long-lived signal. */
+/** As `AbortSignal.any`, which takes over twice as long and cannot be disposed of. */
 export function anyOf(...signals: (AbortSignal | undefined)[]): {
   signal: AbortSignal;
   dispose: () => void;

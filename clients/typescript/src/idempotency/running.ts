@@ -1,6 +1,6 @@
 /** A request that holds its record: what becomes of the record after the handler. */
 
-import { stopWatching, watchForBusy } from "../call/busy.js";
+import { watchForBusy } from "../call/busy.js";
 import type { Watch } from "../call/trace.js";
 import { type Cause, causeOf } from "../lease/ending.js";
 import type { Lease } from "../lease/hold.js";
@@ -427,7 +427,6 @@ export class Running {
       return;
     }
     this.#hasEnded = true;
-    stopWatching(this);
     this.watch?.acted("failed");
     if (!this.#awaitsReply) {
       this.watch?.end();

@@ -573,8 +573,8 @@ export class Lease implements AsyncDisposable {
 
   /** @internal Keeps the lease for one more lease period, so that the program can complete with a smaller result. */
   endLater(): void {
-    let hurry = (): void => undefined;
-    const done = new Promise<void>((resolve) => (hurry = resolve)).then(() => {
+    const { promise: due, resolve: hurry }: PromiseWithResolvers<void> = Promise.withResolvers();
+    const done = due.then(() => {
       timer.cancel();
       return this.end();
     });

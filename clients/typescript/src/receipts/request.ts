@@ -65,8 +65,7 @@ export class Joinable {
     kind: Exclude<Kind, "request">,
     transact: (enter: <R>(lifetime: Lifetime, tx: unknown, body: () => R) => R) => Promise<T>,
   ): Promise<T> {
-    let settle: (hasCommitted: boolean) => void = () => undefined;
-    const committed = new Promise<boolean>((resolve) => (settle = resolve));
+    const { promise: committed, resolve: settle } = Promise.withResolvers<boolean>();
     const opened: { transaction?: Joinable } = {};
     try {
       const value = await transact((lifetime, tx, body) => {

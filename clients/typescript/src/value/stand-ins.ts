@@ -1,4 +1,4 @@
-/** Carries values through `JSON.parse`. The reviver of Node.js 20 is slow, and sees no source. */
+/** Carries values through `JSON.parse`. A reviver is slower. */
 
 import { randomUuid } from "./uuid.js";
 
