@@ -3,6 +3,7 @@ package tenure
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -58,7 +59,7 @@ func (p *Payload) NotKept() bool {
 // markOf returns the mark for a result that cannot be stored. It has no part of the result.
 func markOf(why error) *Payload {
 	name, reason := "unencodable", unserializable
-	if large, ok := as[*TooLargeError](why); ok {
+	if large, ok := errors.AsType[*TooLargeError](why); ok {
 		name, reason = "too_large", unprefixed(large)
 	}
 	return &Payload{noResult, []byte{}, map[string]string{"error": name, unwritten: reason}}

@@ -264,8 +264,8 @@ func (s *consumption) record(ctx context.Context, lease *Lease) error {
 
 // logWait logs what needs a person at once, and what normally passes only after a minute.
 func (s *consumption) logWait(cause error) {
-	_, isRefused := as[*RefusedError](cause)
-	busy, isBusy := as[*InProgressError](cause)
+	_, isRefused := errors.AsType[*RefusedError](cause)
+	busy, isBusy := errors.AsType[*InProgressError](cause)
 	needsPerson := isRefused || isBusy && busy.Expired || wire.DenialOf(cause) != wire.NotDenied
 	mayBeMisconfigured := s.client.waitLog.IsFirstFailure() && !s.client.cluster.HasResponded.Load()
 	if s.client.waitLog.IsDue(s.name.Scope, needsPerson, s.began, time.Now()) || mayBeMisconfigured {
@@ -281,7 +281,7 @@ func isObstacle(err error) bool {
 
 // holderOf returns nil unless another caller has the record, with a lease that has not expired.
 func holderOf(err error) *InProgressError {
-	if busy, ok := as[*InProgressError](err); ok && !busy.Expired {
+	if busy, ok := errors.AsType[*InProgressError](err); ok && !busy.Expired {
 		return busy
 	}
 	return nil

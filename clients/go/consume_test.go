@@ -92,9 +92,7 @@ func TestConsumeRunsAgainOnlyAfterAnErrorThatReportsTheLoss(t *testing.T) {
 		sql.ErrTxDone: {false, true},
 		noStock:       {false},
 	} {
-		all.Add(1)
-		go func() {
-			defer all.Done()
+		all.Go(func() {
 			scope, runs := newScope(), []bool{}
 			_, err := tenure.Consume(ctx, client, scope, "k", func(held context.Context, lease *tenure.Lease) error {
 				if runs = append(runs, lease.MayHaveRun()); len(runs) > 1 {
@@ -106,7 +104,7 @@ func TestConsumeRunsAgainOnlyAfterAnErrorThatReportsTheLoss(t *testing.T) {
 			}, tenure.WithLease(3*time.Second))
 			equal(t, runs, want)
 			equal(t, err == nil, failure != noStock)
-		}()
+		})
 	}
 	all.Wait()
 }

@@ -295,9 +295,3 @@ func refusal(a *wire.Answer) error {
 	}
 	return &RefusedError{cmp.Or(a.Code, "without a code"), a.Detail, a.Field, a.Verb, a.Position, retryAfter}
 }
-
-// as is [errors.As] for a type.
-func as[E error](err error) (found E, ok bool) {
-	ok = errors.As(err, &found)
-	return found, ok
-}

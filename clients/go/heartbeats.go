@@ -2,6 +2,7 @@ package tenure
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"tenure/internal/clock"
@@ -58,7 +59,7 @@ func (l *Lease) sendHeartbeats() {
 		pause := min(beatPause, max(lease/10, leastBeat))
 		l.mu.Lock()
 		l.look()
-		if lost, ok := as[*LeaseLostError](err); ok {
+		if lost, ok := errors.AsType[*LeaseLostError](err); ok {
 			l.conclude(lost)
 		} else if err == nil {
 			l.renew(sentAt)

@@ -3,6 +3,7 @@ package tenure
 import (
 	"crypto/sha1"
 	"fmt"
+	"uuid"
 )
 
 // keyNamespace is a UUID. Providers store the keys, so their derivation must never change.
@@ -17,5 +18,5 @@ func (l *Lease) IdempotencyKey(step string) string { return idempotencyKey(l.Nam
 func idempotencyKey(name Name, step string) string {
 	id := sha1.Sum(fmt.Appendf(nil, "%s%s:%d:%s:%s", keyNamespace, name.Scope, len(name.Key), name.Key, step))
 	id[6], id[8] = id[6]&0x0f|0x50, id[8]&0x3f|0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:16])
+	return uuid.UUID(id[:16]).String()
 }

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
 	"math/big"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"unicode/utf8"
@@ -100,9 +102,12 @@ func write(v any) ([]byte, error) {
 }
 
 var (
-	marshalerType     = reflect.TypeFor[json.Marshaler]()
-	textMarshalerType = reflect.TypeFor[encoding.TextMarshaler]()
-	errNotUnicode     = errors.New("a string is not valid Unicode")
+	// marshalers are the ways in which a type can write itself.
+	marshalers = []reflect.Type{
+		reflect.TypeFor[json.Marshaler](), reflect.TypeFor[jsonv2.MarshalerTo](),
+		reflect.TypeFor[encoding.TextMarshaler](), reflect.TypeFor[encoding.TextAppender](),
+	}
+	errNotUnicode = errors.New("a string is not valid Unicode")
 )
 
 // maxDepth is beyond what encoding/json reads. It ends a cycle through a field that is not written.
@@ -226,7 +231,7 @@ func marshalsItself(v reflect.Value) bool {
 	if v.CanAddr() && t.Kind() != reflect.Pointer && t.Kind() != reflect.Interface {
 		t = reflect.PointerTo(t)
 	}
-	return t.Implements(marshalerType) || t.Implements(textMarshalerType)
+	return slices.ContainsFunc(marshalers, t.Implements)
 }
 
 // escapes matches each escape of a JSON text. Its group is half a surrogate pair.

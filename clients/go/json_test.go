@@ -3,6 +3,8 @@ package tenure_test
 import (
 	"crypto/sha256"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,6 +12,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"tenure"
 )
@@ -45,6 +48,15 @@ func (r redacted) MarshalJSON() ([]byte, error) {
 type enum int
 
 func (enum) MarshalJSON() ([]byte, error) { return []byte(`"paid"`), nil }
+
+// A streamed keeps its field private, and has the methods of encoding/json/v2.
+type streamed struct{ cents int }
+
+func (s streamed) MarshalJSONTo(to *jsontext.Encoder) error { return jsonv2.MarshalEncode(to, s.cents) }
+
+func (s *streamed) UnmarshalJSONFrom(from *jsontext.Decoder) error {
+	return jsonv2.UnmarshalDecode(from, &s.cents)
+}
 
 // twice returns the errors of the first caller and of a duplicate.
 func twice[T any](value T, opts ...tenure.Option) error {
@@ -140,10 +152,12 @@ func TestJSONKeepsTypes(t *testing.T) {
 		Set   map[int]struct{}
 		Any   any
 		Float float64
+		Own   streamed
+		ID    uuid.UUID
 		cache int `json:"-"`
 	}
 	huge, _ := new(big.Int).SetString("123456789012345678901234567890", 10)
-	value := all{inner{1}, time.Unix(1, 2).UTC(), *huge, map[int]struct{}{1: {}}, json.Number("9007199254740993"), 1.0 / 3, 5}
+	value := all{inner{1}, time.Unix(1, 2).UTC(), *huge, map[int]struct{}{1: {}}, json.Number("9007199254740993"), 1.0 / 3, streamed{990}, uuid.New(), 5}
 	var back all
 	is(t, tenure.JSON.Decode(must(tenure.JSON.Encode(value)), &back), nil)
 	value.cache = 0

@@ -153,7 +153,7 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 	}
 	for clock.Now() >= sentAt+o.lease/defaults.Heartbeats {
 		if sentAt, err = c.beat(confirming, held, grant.Token, o, time.Until(ends)); err != nil {
-			if lost, ok := as[*LeaseLostError](err); ok {
+			if lost, ok := errors.AsType[*LeaseLostError](err); ok {
 				return nil, lost
 			}
 			if o.attempt == nil && ctx.Err() != nil {

@@ -153,9 +153,7 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 	}()
 	var panicked atomic.Pointer[any]
 	for range min(m.concurrency, len(m.entries)) - 1 {
-		running.Add(1)
-		go func() {
-			defer running.Done()
+		running.Go(func() {
 			// Nobody could recover it here, and the process would end with its results unrecorded.
 			defer func() {
 				if cause := recover(); cause != nil {
@@ -165,7 +163,7 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 				}
 			}()
 			work()
-		}()
+		})
 	}
 	work()
 	running.Wait()
@@ -377,13 +375,11 @@ func each[T any](entries []*entry[T], f func(int, *entry[T])) {
 	var next atomic.Int64
 	var running sync.WaitGroup
 	for range min(len(entries), ahead) {
-		running.Add(1)
-		go func() {
-			defer running.Done()
+		running.Go(func() {
 			for i := int(next.Add(1)) - 1; i < len(entries); i = int(next.Add(1)) - 1 {
 				f(i, entries[i])
 			}
-		}()
+		})
 	}
 	running.Wait()
 }

@@ -2,9 +2,9 @@ package tenure
 
 import (
 	"crypto/rand"
-	"fmt"
 	"reflect"
 	"strconv"
+	"uuid"
 
 	"tenure/internal/wire"
 )
@@ -34,8 +34,7 @@ func KeyOf[K Key](key K) string {
 	case v.Kind() == reflect.String:
 		return v.String()
 	default:
-		id := v.Convert(reflect.TypeFor[[16]byte]()).Interface().([16]byte)
-		return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+		return v.Convert(reflect.TypeFor[uuid.UUID]()).Interface().(uuid.UUID).String()
 	}
 }
 

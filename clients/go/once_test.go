@@ -280,9 +280,7 @@ func TestEachKeyHasOneEffectAmongFaultsAndCancellations(t *testing.T) {
 	var effects [200]atomic.Int64
 	var calls sync.WaitGroup
 	for call := range 3 * len(effects) {
-		calls.Add(1)
-		go func() {
-			defer calls.Done()
+		calls.Go(func() {
 			key := call / 3
 			if call%3 == 0 {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(call)*50*time.Microsecond)
@@ -297,7 +295,7 @@ func TestEachKeyHasOneEffectAmongFaultsAndCancellations(t *testing.T) {
 			if err != nil || result.Value != key {
 				t.Errorf("key %d: %v, %v", key, result, err)
 			}
-		}()
+		})
 	}
 	calls.Wait()
 	is(t, c.Close(), nil)

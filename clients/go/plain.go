@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"reflect"
 	"regexp"
 	"slices"
@@ -34,10 +35,10 @@ var (
 	// plainTag is a name and no option but omitempty.
 	plainTag = regexp.MustCompile(`^(\w[\w.-]*)?(,omitempty)?$`)
 	// ownCodecs are the ways in which a type can replace what encoding/json does.
-	ownCodecs = []reflect.Type{
-		marshalerType, textMarshalerType, reflect.TypeFor[json.Unmarshaler](),
-		reflect.TypeFor[encoding.TextUnmarshaler](), reflect.TypeFor[encoding.TextAppender](),
-	}
+	ownCodecs = slices.Concat(marshalers, []reflect.Type{
+		reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[jsonv2.UnmarshalerFrom](),
+		reflect.TypeFor[encoding.TextUnmarshaler](),
+	})
 )
 
 func layoutOf(t reflect.Type) *layout {
@@ -83,10 +84,7 @@ func newLayout(t reflect.Type, begun map[reflect.Type]*layout) *layout {
 }
 
 func hasOwnCodec(t reflect.Type) bool {
-	// GOEXPERIMENT=jsonv2 has further methods, with types that cannot be named here.
-	_, writes := reflect.PointerTo(t).MethodByName("MarshalJSONTo")
-	_, reads := reflect.PointerTo(t).MethodByName("UnmarshalJSONFrom")
-	return writes || reads || t == reflect.TypeFor[json.Number]() || slices.ContainsFunc(ownCodecs, reflect.PointerTo(t).Implements)
+	return t == reflect.TypeFor[json.Number]() || slices.ContainsFunc(ownCodecs, reflect.PointerTo(t).Implements)
 }
 
 func (l *layout) isPlain(v reflect.Value, depth int) bool {

@@ -138,7 +138,7 @@ func (l *Lease) try(ctx context.Context, r *recording, timeout time.Duration) (r
 	call := l.client.holderCall(ctx, wire.OpComplete, command, l.Token(), r.options)
 	call.Timeout, call.TraceParent = timeout, cmp.Or(r.traceParent, call.TraceParent)
 	reply, err := l.client.send(ctx, call)
-	lost, isLost := as[*LeaseLostError](err)
+	lost, isLost := errors.AsType[*LeaseLostError](err)
 	isUnfit := !r.isMark && (errors.Is(err, ErrTooLarge) || errors.Is(err, code("payload_too_large")) || errors.Is(err, ErrInvalidArgument))
 
 	l.mu.Lock()

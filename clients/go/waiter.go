@@ -74,7 +74,7 @@ func (w *waiter) acquire(ctx context.Context) (*Lease, error) {
 
 // mayPass reports whether a later try can succeed without a change of the program or its settings.
 func (w *waiter) mayPass(err error) bool {
-	if refused, ok := as[*RefusedError](err); ok {
+	if refused, ok := errors.AsType[*RefusedError](err); ok {
 		return w.options.wait == forever && (refused.Code == "restoring" || refused.Code == "storage_full")
 	}
 	return errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrUnknown)

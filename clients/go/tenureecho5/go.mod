@@ -1,9 +1,9 @@
 module tenure/tenureecho5
 
-go 1.25.0
+go 1.27
 
 require (
-	github.com/labstack/echo/v5 v5.4.7
+	github.com/labstack/echo/v5 v5.5.0
 	tenure v0.0.0
 )
 

@@ -204,8 +204,7 @@ func (l *Locker) awaitJob(ctx context.Context, job string, tick, deadline time.T
 
 // isOfEarlierRun reports whether a tick was refused because of a run that was not for it.
 func (l *Locker) isOfEarlierRun(job string, tick time.Time, refusal error) bool {
-	var busy *tenure.InProgressError
-	if errors.As(refusal, &busy) {
+	if busy, ok := errors.AsType[*tenure.InProgressError](refusal); ok {
 		if l.options.period != nil {
 			return !busy.Expired
 		}

@@ -71,7 +71,7 @@ func (s sdk) expectCalls(t *testing.T, want map[string]int64) {
 		for _, point := range sum.DataPoints {
 			var values []string
 			for _, label := range point.Attributes.ToSlice() {
-				values = append(values, label.Value.Emit())
+				values = append(values, label.Value.String())
 			}
 			got[strings.Join(values, " ")] = point.Value
 		}
@@ -163,7 +163,7 @@ func TestOnceAndLockAreCountedByOutcome(t *testing.T) {
 		return nil
 	}))
 	s.expectCalls(t, map[string]int64{"once ran s": 1, "once replayed s": 1, "once key_reused s": 1, "once failed s": 1, "lock ran s": 1, "lock in_progress s": 1})
-	if key := s.spans("tenure.once")[0].Attributes()[2]; key.Key != "tenure.key" || key.Value.Emit() != "a" {
+	if key := s.spans("tenure.once")[0].Attributes()[2]; key.Key != "tenure.key" || key.Value.String() != "a" {
 		t.Fatal(key)
 	}
 }
@@ -174,8 +174,7 @@ func TestCallsShareABatchAndLinkToItsTrace(t *testing.T) {
 	s := instrument(t, client, false)
 	var calls sync.WaitGroup
 	for key := range 200 {
-		calls.Add(1)
-		go func() { defer calls.Done(); tenure.Once(t.Context(), client, "s", key, one) }()
+		calls.Go(func() { ; tenure.Once(t.Context(), client, "s", key, one) })
 	}
 	calls.Wait()
 	linked := map[trace.SpanID]bool{}

@@ -1,6 +1,6 @@
 module tenure/tenureproto
 
-go 1.24
+go 1.27
 
 require (
 	google.golang.org/protobuf v1.36.12

@@ -46,8 +46,7 @@ func (d Denial) Mark(err error) error {
 
 // DenialOf returns the denial that has caused err.
 func DenialOf(err error) Denial {
-	var denied *deniedError
-	if errors.As(err, &denied) {
+	if denied, ok := errors.AsType[*deniedError](err); ok {
 		return denied.denial
 	}
 	return NotDenied

@@ -252,13 +252,11 @@ func outcome(err error) report {
 		return report{"outcome": "ok"}
 	}
 	r := report{"outcome": "error", "message": fmt.Sprint(err)}
-	var later *tenure.RetryLaterError
-	if errors.As(err, &later) {
+	if later, ok := errors.AsType[*tenure.RetryLaterError](err); ok {
 		r["outcome"], r["delay_ms"], r["cause"] = "retry_later", later.Delay.Milliseconds(), outcome(later.Err)["outcome"]
 		return r
 	}
-	var busy *tenure.InProgressError
-	if errors.As(err, &busy) {
+	if busy, ok := errors.AsType[*tenure.InProgressError](err); ok {
 		r["expired"] = busy.Expired
 	}
 	var unknown *tenure.UnknownError
