@@ -67,9 +67,9 @@ mod tests {
             drawn.extend(overlap);
             overlaps.extend(overlap);
         }
-        for round in drawn.chunks_exact_mut(4) {
+        for round in drawn.as_chunks_mut::<4>().0 {
             round.sort_unstable();
-            assert_eq!(round, [1, 2, 3, 4]);
+            assert_eq!(*round, [1, 2, 3, 4]);
         }
         overlaps.dedup();
         assert_eq!(overlaps, [3]);

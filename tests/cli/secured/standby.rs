@@ -58,7 +58,7 @@ async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> io::Result<()
 async fn work(client: Client, worker: usize, results: Results) {
     let mut pace = tokio::time::interval(Duration::from_millis(10));
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    for number in 0_u64.. {
+    for number in 0..=u64::MAX {
         pace.tick().await;
         let (key, ran) = (format!("{worker}-{number}"), &Mutex::new(Instant::now()));
         let action = |_| async move {
