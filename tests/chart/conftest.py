@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import secrets
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A pod's container as a process in bubblewrap, with the pod's arguments, variables and mounts."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """etcd, and the API server, the controllers and the scheduler of Kubernetes, on loopback."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import ssl
@@ -10,13 +8,12 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from http.client import HTTPSConnection
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from harness.processes import Process
 from harness.waiting import START_UP, wait_for
 
 Json = Any
-T = TypeVar("T")
 HOST, PORT = "127.0.0.1", 6443
 CONTROLLERS = (
     "statefulset,job,disruption,garbagecollector,serviceaccount,root-ca-cert-publisher,"
@@ -25,7 +22,7 @@ CONTROLLERS = (
 NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc"
 
 
-def eventually(what: str, find: Callable[[], T | None]) -> T:
+def eventually[T](what: str, find: Callable[[], T | None]) -> T:
     return wait_for(find, what, START_UP, pause=0.25, ignoring=(OSError,))
 
 

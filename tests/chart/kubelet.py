@@ -1,14 +1,12 @@
 """Stands in for the kubelets and the DNS of a namespace. It probes and restarts without backoff."""
 
-from __future__ import annotations
-
 import itertools
 import signal
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from http.client import HTTPException
 from pathlib import Path
 
@@ -107,7 +105,7 @@ class Pod(threading.Thread):
     def _report(self, phase: str, *, is_ready: bool, code: int = 0) -> None:
         self.is_ready = is_ready
         self.on_change()
-        now = datetime.now(timezone.utc).isoformat(timespec="seconds")
+        now = datetime.now(UTC).isoformat(timespec="seconds")
         ready = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}
         status = {"phase": phase, "conditions": [ready]}
         if code and self.spec["restartPolicy"] == "Never" and not self.container.waiting:

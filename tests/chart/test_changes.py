@@ -1,7 +1,5 @@
 """Changes to a running release: its CA, its volumes, and a rollback of its teams."""
 
-from __future__ import annotations
-
 from control_plane import NEW_KEY
 from workstation import UPGRADE, Workstation, calls, example_file, manual, steps
 

@@ -1,7 +1,5 @@
 """The life of a release, by the commands of the manual."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Backups to S3 with rclone, their failures, a drill, and a restore after the namespace is lost."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """One cluster in three namespaces, which share only the sites' domain names."""
 
-from __future__ import annotations
-
 import secrets
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Values beside the defaults, and the manifests without Helm."""
 
-from __future__ import annotations
-
 import re
 import shutil
 

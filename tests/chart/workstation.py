@@ -1,7 +1,5 @@
 """An operator's machine: helm, kubectl, the manual, and a port-forward of the HTTP port."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

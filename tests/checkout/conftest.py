@@ -1,7 +1,5 @@
 """The database, the cluster and the payment provider of the manual's checkout."""
 
-from __future__ import annotations
-
 import os
 import uuid
 from collections.abc import Iterator

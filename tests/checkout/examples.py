@@ -1,7 +1,5 @@
 """Builds a checkout from its source, which a test may have changed."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import dataclass, replace

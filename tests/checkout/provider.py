@@ -1,7 +1,5 @@
 """A payment provider that honours ``Idempotency-Key``, and whose calls a test can hold or fail."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

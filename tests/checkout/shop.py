@@ -1,7 +1,5 @@
 """A running example, and one customer's checkout in it."""
 
-from __future__ import annotations
-
 import os
 import uuid
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Each checkout passes `tenure crash-test`, and fails it once a protection is taken out."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """How the checkout wraps each kind of Django view."""
 
-from __future__ import annotations
-
 import sys
 import uuid
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The job that finishes a payment whose caller never returns."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Each example follows the manual's recipe where a crash test cannot see it."""
 
-from __future__ import annotations
-
 import pytest
 
 from examples import ALL

@@ -1,7 +1,5 @@
 """The manual's lines for nginx and HAProxy, while nodes are silent."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -189,6 +187,6 @@ def readyz(connection: HTTPSConnection) -> int | None:
         connection.request("GET", "/readyz")
         response = connection.getresponse()
         response.read()
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return None
     return response.status

@@ -1,7 +1,5 @@
 """Plays the generated scenarios of each subject, several at a time."""
 
-from __future__ import annotations
-
 import json
 import re
 import resource

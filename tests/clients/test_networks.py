@@ -1,7 +1,5 @@
 """The clients work on each network of the supported range, and keep their invariants on all."""
 
-from __future__ import annotations
-
 import itertools
 import os
 

@@ -1,7 +1,5 @@
 """All clients share a cluster in several regions, and work on through its outages."""
 
-from __future__ import annotations
-
 import os
 import socket
 import time

@@ -1,7 +1,5 @@
 """Replaces the CA and a secret as the manual says, while all subjects work and hold a lease."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import subprocess

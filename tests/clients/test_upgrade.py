@@ -1,7 +1,5 @@
 """The last release's clients keep working through a rolling upgrade from it, and its rollback."""
 
-from __future__ import annotations
-
 import copy
 import json
 import os

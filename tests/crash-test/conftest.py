@@ -1,7 +1,5 @@
 """A database, a broker and a payment provider's mock for each test."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

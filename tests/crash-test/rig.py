@@ -1,7 +1,5 @@
 """Runs `tenure crash-test`, and checks that it leaves no process behind."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

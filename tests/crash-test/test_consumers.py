@@ -1,7 +1,5 @@
 """Consumers that acknowledge too early, or too much at once."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

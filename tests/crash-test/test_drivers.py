@@ -1,7 +1,5 @@
 """The relay reads the statements that real drivers send to real databases."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import uuid

@@ -1,7 +1,5 @@
 """Faults at each write find what faults at the key and at counted commits do not."""
 
-from __future__ import annotations
-
 import pytest
 
 from rig import (

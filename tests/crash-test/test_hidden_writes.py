@@ -1,7 +1,5 @@
 """A write that is easy to overlook gets its faults, or is listed as not covered."""
 
-from __future__ import annotations
-
 import threading
 
 import psycopg

@@ -1,7 +1,5 @@
 """Each planted bug is found by the trial that aims at it."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """A kill must be proven, and a process that exits after a fault is restarted."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Sequence

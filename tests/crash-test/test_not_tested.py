@@ -1,7 +1,5 @@
 """A run that shows nothing is never valid. It names the cause, and leaves no process."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """`--own-lock` tests a service without Tenure."""
 
-from __future__ import annotations
-
 import pytest
 
 from rig import MESSAGE, ORDERS, REQUEST, VIA, CrashTest, finding, is_listed, names, service, shop

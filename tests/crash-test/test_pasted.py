@@ -1,7 +1,5 @@
 """Flags and counts as people paste them."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from typing import Any

@@ -1,7 +1,5 @@
 """A provider's idempotency key, its refusals, and its slow responses."""
 
-from __future__ import annotations
-
 import pytest
 
 from rig import API, ORDERS, OWN, REQUEST, VIA, CrashTest, finding, is_listed, service

@@ -1,7 +1,5 @@
 """A duplicate counts as concurrent only if it reaches the database."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

@@ -1,7 +1,5 @@
 """A 401 may mean a lost login, a handler that refuses a retry, or "already done"."""
 
-from __future__ import annotations
-
 from rig import ORDERS, OWN, REQUEST, VIA, CrashTest, finding, service
 
 FLAGS = [*REQUEST, *ORDERS, *VIA, *OWN]

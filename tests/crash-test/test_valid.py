@@ -1,7 +1,5 @@
 """Correct services pass all trials."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

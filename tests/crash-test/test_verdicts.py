@@ -1,7 +1,5 @@
 """Responses, API calls and late jobs that are easy to misjudge."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

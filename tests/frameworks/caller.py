@@ -1,7 +1,5 @@
 """The HTTP client of the applications."""
 
-from __future__ import annotations
-
 import re
 import uuid
 from contextlib import closing
@@ -50,7 +48,7 @@ def receive(connection: HTTPConnection) -> Answer:
         try:
             response = connection.getresponse()
             body = response.read().decode()
-        except (ConnectionError, HTTPException):
+        except ConnectionError, HTTPException:
             return CUT
     names = {name.lower() for name in response.headers} - OF_ONE_MESSAGE
     # Error pages name the path and the time.

@@ -1,7 +1,5 @@
 """Starts a cluster behind nginx, and applications that use it."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import signal

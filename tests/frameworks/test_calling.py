@@ -4,8 +4,6 @@ Each example gets a clock that only its own pauses advance. It posts once per ke
 and prints the result and how long it has paused.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Version 2 replaces version 1 behind nginx, while the cluster's leader dies."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack

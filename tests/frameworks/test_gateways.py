@@ -1,7 +1,5 @@
 """nginx before the cluster, and before the application."""
 
-from __future__ import annotations
-
 import pytest
 
 from caller import new_key, post, send

@@ -1,8 +1,6 @@
 """Each kind of response or failure, with each point where the caller can leave. The model of
 tests/clients predicts the record, and the application without Tenure gives the response."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 
 import pytest

@@ -1,7 +1,5 @@
 """A first request behaves as without Tenure, and its retry is a replay only if the work is done."""
 
-from __future__ import annotations
-
 import hmac
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """One application runs with the last release's libraries and with today's, as during a deploy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import cache

@@ -1,7 +1,5 @@
 """The commands and the proxy, while the nodes' own addresses are unreachable."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

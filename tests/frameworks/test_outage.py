@@ -3,8 +3,6 @@
 All instances reach one node through one relay, so they see the same schedule at the same time.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """A cluster for tests, reached through its HTTP API and through no client."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Mapping

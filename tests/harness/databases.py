@@ -1,7 +1,5 @@
 """Runs a command beside two temporary database servers, for tests/databases/run."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

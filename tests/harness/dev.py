@@ -1,7 +1,5 @@
 """Clusters of `tenure dev`. Each node is a process, and time passes by itself."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

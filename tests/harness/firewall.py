@@ -1,7 +1,5 @@
 """A port that only certain processes get through. All others hear nothing. It needs no root."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

@@ -1,7 +1,5 @@
 """HAProxy as a TCP load balancer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Hosts in regions. Each is a network namespace, which reaches only the others, by one switch."""
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os
@@ -14,11 +12,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Optional, TypeVar
+from typing import Any
 
 from harness.switch import Conditions, Pair, Switch
-
-T = TypeVar("T")
 
 CLONE_NEWNET, TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x40000000, 0x400454CA, 0x1, 0x1000
 SUBNET = "10.98.0"
@@ -55,11 +51,11 @@ class Host:
         self._thread.shutdown()
         os.close(self.device)
 
-    def start(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
+    def start[T](self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """The host runs one function at a time."""
         return self._thread.submit(function, *arguments)
 
-    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+    def run[T](self, function: Callable[..., T], *arguments: Any) -> T:
         if _namespace() == self._namespace:
             return function(*arguments)
         return self.start(function, *arguments).result()
@@ -124,7 +120,7 @@ class Internet(ExitStack):
     def data_packets(self, sender: Host) -> Counter[str | None]:
         """How many packets with data a host has sent to each region."""
         regions = {host.address: host.region for host in self._hosts.values()}
-        counts = Counter[Optional[str]]()
+        counts = Counter[str | None]()
         for (address, receiver), traffic in self.switch.traffic().items():
             if address == sender.address:
                 counts[regions[receiver]] += traffic.data_packets

@@ -1,7 +1,5 @@
 """The programs of the last release. `use_last_release` of scripts/setup sets the variables."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Nodes whose addresses share host names. Only drivers in their own mount namespace know these."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """TCP links whose latency a test controls. Unlike a ``Relay``, a link keeps reading while it
 delays, so the delays of consecutive packets overlap, as on a real network."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import resource
@@ -11,12 +9,11 @@ import time
 from asyncio import StreamReader, StreamWriter
 from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from harness.firewall import is_from
 from harness.ports import split
 
-T = TypeVar("T")
 LINGER = 1.0
 """Seconds for which a server may work on a stalled request whose sender has left."""
 
@@ -80,7 +77,7 @@ class Network:
                 task.cancel()
             await asyncio.wait(tasks)
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
 

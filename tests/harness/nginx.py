@@ -1,7 +1,5 @@
 """nginx as a reverse proxy, with its default limits and timeouts."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator

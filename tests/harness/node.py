@@ -1,7 +1,5 @@
 """Starts one node of any build, as a process."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Real nodes, each in a process of its own, and optionally behind firewalls or relays."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import subprocess
@@ -11,7 +9,7 @@ from contextlib import ExitStack, closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
-from typing import Literal, Union
+from typing import Literal
 
 from harness import waiting
 from harness.cluster import Cluster
@@ -25,7 +23,7 @@ from harness.waiting import START_UP, Failure, polls, wait_for
 STEADY = ("--silent-leader-timeout-ms=0", "--election-min-ms=1500", "--election-max-ms=2500")
 """A busy machine causes no election."""
 QUICK = ("--silent-leader-timeout-ms=300",)
-Fronts = Union[Literal["firewalls", "relays"], Callable[[str, set[int]], str], None]
+Fronts = Literal["firewalls", "relays"] | Callable[[str, set[int]], str] | None
 """A function gets a bound address and the nodes' process IDs, and returns its front's address."""
 
 

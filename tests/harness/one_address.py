@@ -1,7 +1,5 @@
 """Real nodes that clients reach only through nginx, which has the lines of the manual."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Ports for servers that cannot choose their own, or that must keep theirs across a restart."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Starts, freezes and ends processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

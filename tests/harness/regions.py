@@ -1,7 +1,5 @@
 """A secured cluster of real nodes, each on its own host in a region."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Sequence
 from contextlib import suppress

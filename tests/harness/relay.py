@@ -1,7 +1,5 @@
 """A TCP relay that can behave like a frozen process, or a dead one."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 import threading

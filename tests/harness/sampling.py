@@ -1,7 +1,5 @@
 """Chooses the part of a large matrix that a short run plays. `.ci/run --full` plays all of it."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable, Hashable, Mapping

@@ -1,7 +1,5 @@
 """The databases of ``tests/databases/run``, as a test sees them."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -1,7 +1,5 @@
 """A packet switch between TUN devices. It has its own process, so that tests cannot slow it."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import os

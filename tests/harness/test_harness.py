@@ -1,7 +1,5 @@
 """The guarantees that the suites rely on."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,13 +1,8 @@
 """Waits for conditions that nothing announces."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import TypeVar
-
-T = TypeVar("T")
 
 PATIENCE = 30.0
 """The default timeout in seconds. Only a failing test waits that long. `--patience` changes it."""
@@ -30,7 +25,7 @@ def polls(seconds: float | None = None, pause: float = 0.05) -> Iterator[None]:
         yield
 
 
-def wait_for(
+def wait_for[T](
     condition: Callable[[], T | None],
     what: str | Callable[[], str] = "a condition",
     seconds: float | None = None,

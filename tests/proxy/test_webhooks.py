@@ -8,7 +8,7 @@ import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -30,9 +30,7 @@ def by_stripe(secret, _event, body, at):
 
 
 def by_standard(secret, event, body, at):
-    signed = standardwebhooks.Webhook(secret).sign(
-        event, datetime.fromtimestamp(at, timezone.utc), body
-    )
+    signed = standardwebhooks.Webhook(secret).sign(event, datetime.fromtimestamp(at, UTC), body)
     return {"webhook-id": event, "webhook-timestamp": at, "webhook-signature": f"v1a,AAAA {signed}"}
 
 

@@ -106,7 +106,6 @@ class BatchExample(Script):
         return replace(
             example,
             {
-                "from __future__ import annotations": "",
                 'print("packing", order_of(message))': "orders.pack(json.loads(message.value()))",
                 "str(json.loads(": "str(orders.parse(",
                 "sys.argv[1]": '"localhost:9092"',

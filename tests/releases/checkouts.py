@@ -1,7 +1,5 @@
 """The sources of the releases, which come from git, and a cache of what is derived from them."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """The SQL databases, which only some tests here need."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Nodes of any build, as processes on loopback."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -7,8 +7,6 @@ FOLDER/PROGRAM, beside FOLDER/clients. Today's PROGRAM must have been built, bec
 uses the same third-party packages. tests/releases/build builds the Rust driver.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Lets a build write data directories and a backup: stored.py BINARY FOLDER."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import sys

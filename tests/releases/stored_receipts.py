@@ -3,8 +3,6 @@
 It runs under tests/databases/run, and saves an SQL dump for each database.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

@@ -4,8 +4,6 @@ An example may fail only if UPGRADE_STEPS lists it, and CHANGELOG.md has its ste
 empty that table.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The data directories and the backup of each release open, whole."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Today's libraries replay each receipt that a release's libraries wrote, in either language."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

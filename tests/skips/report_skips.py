@@ -4,8 +4,6 @@ To keep a skip that does not depend on the machine out of that report, begin its
 "by design: ".
 """
 
-from __future__ import annotations
-
 import os
 import re
 from typing import TYPE_CHECKING

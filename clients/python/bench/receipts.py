@@ -4,8 +4,6 @@ The effect is one insert. Without Tenure, a table of keys holds the results, and
 its result there. Each row is the median of interleaved rounds. `scripts/bench --receipts` runs it.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
@@ -15,9 +13,9 @@ import sys
 import tempfile
 import time
 import uuid
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 
 import psycopg
 

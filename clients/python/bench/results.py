@@ -5,8 +5,6 @@ API needs it, and ``http.client`` to the leader. No JSON codec passes over the b
 take turns call by call. A size is that of the stored JSON, where bytes are base64.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import contextlib
@@ -17,8 +15,7 @@ import random
 import statistics
 import time
 import uuid
-from collections.abc import Sequence
-from typing import Callable
+from collections.abc import Callable, Sequence
 
 import tenure
 

@@ -9,8 +9,6 @@ A second table has results of every size: see results.py.
 It needs ``tenure`` ($TENURE_BIN or the PATH), ``redis-server``, and requirements.txt.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import concurrent.futures
@@ -25,9 +23,9 @@ import sys
 import tempfile
 import time
 import uuid
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 import redis
 import redis.asyncio

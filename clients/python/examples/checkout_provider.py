@@ -1,7 +1,5 @@
 """The calls to a payment provider that a checkout needs."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A shop's cart and orders, for checkout.py and finish_payments.py."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -10,8 +10,6 @@ Under ASGI, keep it, and wrap with ``tenure.asgi``. Django has no lifespan, so a
 inside an ASGI wrapper, or even a 403 from Django's CSRF check is stored.
 """
 
-from __future__ import annotations
-
 import functools
 import io
 import logging
@@ -61,7 +59,7 @@ def user_of(environ: Environ) -> str | None:
 
     try:
         found = drf_user(request)
-    except (AttributeError, WrappedAttributeError):
+    except AttributeError, WrappedAttributeError:
         warn_once()
         # The token may be another user's than the session's.
         return None if "HTTP_AUTHORIZATION" in environ else user(request)

@@ -3,8 +3,6 @@
 Start without the lines that are marked "receipts". Add them once the table of receipts exists.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from fastapi import Depends, FastAPI, Request

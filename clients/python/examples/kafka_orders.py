@@ -3,8 +3,6 @@
 Set TENURE_ENDPOINTS, and run ``python kafka_orders.py BROKER``.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import signal

@@ -1,11 +1,9 @@
 """Receipts through psycopg2: ``lease.transaction(Psycopg2(connection), body)``."""
 
-from collections.abc import Sequence
-from typing import Any, Callable, TypeVar
+from collections.abc import Callable, Sequence
+from typing import Any
 
 from tenure import receipts
-
-T = TypeVar("T")
 
 
 class Psycopg2(receipts.Adapter):
@@ -14,7 +12,7 @@ class Psycopg2(receipts.Adapter):
     def __init__(self, connection: Any) -> None:
         self.connection = connection
 
-    def transaction(self, fn: Callable[[Any], T]) -> T:
+    def transaction[T](self, fn: Callable[[Any], T]) -> T:
         with self.connection, self.connection.cursor() as cursor:
             return fn(cursor)
 

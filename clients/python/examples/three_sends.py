@@ -33,7 +33,8 @@ part of the request's transaction::
 
 import threading
 import uuid
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 from tenure.idempotency import Reply, is_last_word
 

@@ -4,8 +4,6 @@ Its own ``acyclic_siblings`` treats a package as one module, but the layers of `
 lie between public modules.
 """
 
-from __future__ import annotations
-
 import graphlib
 
 from grimp import ImportGraph

@@ -1,18 +1,16 @@
 """A cluster of `tenure dev` with three nodes, which tests can kill and restart."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal
 import socket
 import subprocess
 import time
+import urllib.error
 import urllib.request
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Callable, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 PATIENCE = 20.0
 """How many seconds a test waits for a condition."""
@@ -27,7 +25,7 @@ def find_binary() -> str:
     return str(binary)
 
 
-def wait_for(condition: Callable[[], T], what: str) -> T:
+def wait_for[T](condition: Callable[[], T], what: str) -> T:
     """Waits until ``condition`` returns something true, and returns that. The pause only saves CPU
     time."""
     until = time.monotonic() + PATIENCE
@@ -90,6 +88,9 @@ class Cluster:
             with urllib.request.urlopen(url, timeout=1) as answer:
                 status: dict[str, Any] = json.load(answer)
                 return status
+        except urllib.error.HTTPError as error:
+            error.close()
+            return None
         except OSError:
             return None
 
@@ -145,6 +146,9 @@ class Cluster:
             try:
                 with urllib.request.urlopen(url, timeout=1) as answer:
                     return bool(answer.status == 200)
+            except urllib.error.HTTPError as error:
+                error.close()
+                return False
             except OSError:
                 return False
 

@@ -1,7 +1,5 @@
 """A real cluster for all tests, and its clients."""
 
-from __future__ import annotations
-
 import math
 import os
 import uuid

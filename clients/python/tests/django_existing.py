@@ -1,7 +1,5 @@
 """The site of django_setup.py with tokens, CORS, a cart and an upload. test_setups.py runs it."""
 
-from __future__ import annotations
-
 import sys
 import uuid
 from typing import Any

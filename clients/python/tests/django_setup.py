@@ -1,8 +1,6 @@
 """A Django site with the README's setup, and its tests. It has its own settings, so test_setups.py
 runs it as a program."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

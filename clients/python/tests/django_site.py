@@ -1,8 +1,6 @@
 """An ordinary Django site with the middleware, and its tests. It has its own settings, so
 test_django_site.py runs it as a program."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys
@@ -235,7 +233,6 @@ class Site(ClusterTestCase, TestCase):
         assert upload("/form", 5 << 20).json()["sizes"] == [5 << 20]
 
     def test_an_upload_may_have_a_stream_without_seekable(self) -> None:
-        """Under ASGI, Python before 3.11 has such a stream."""
         data = {"file": SimpleUploadedFile("a", bytes(3 << 20))}
         with self.modify_settings(MIDDLEWARE={"prepend": f"{__name__}.only_read"}):
             assert self.client.post("/form", data, headers=KEY).json()["sizes"] == [3 << 20]

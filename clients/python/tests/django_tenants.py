@@ -1,8 +1,6 @@
 """The site of django_existing.py, where authentication needs an attribute that a middleware sets.
 test_setups.py runs it."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 from unittest import mock

@@ -1,8 +1,6 @@
 """A Django site inside the plain WSGI and ASGI wrappers, and its tests. The site has its own
 settings, so test_django_wrapped.py runs it as a program."""
 
-from __future__ import annotations
-
 import asyncio
 import unittest
 import uuid

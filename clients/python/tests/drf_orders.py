@@ -1,7 +1,5 @@
 """The Django REST Framework service of test_outage.py, configured as the manual says."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

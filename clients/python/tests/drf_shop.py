@@ -1,8 +1,6 @@
 """A Django REST Framework service with whole-request receipts, and its tests. It has its own
 settings, so test_requests.py runs it as a program."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The code of the manual's complete setups, and of its test with three sends."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from pathlib import Path

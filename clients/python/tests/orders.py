@@ -1,7 +1,5 @@
 """A FastAPI service with whole-request receipts, whose handler each test supplies."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

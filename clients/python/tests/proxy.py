@@ -1,13 +1,12 @@
 """A TCP proxy in front of one node. It injects the faults that a test asks for."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket
 import threading
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Callable
+from typing import Any
 
 
 @dataclass
@@ -98,7 +97,7 @@ class Proxy:
             with near, far, near.makefile("rb") as asked, far.makefile("rb") as answered:
                 while self._exchange(near, far, asked.readline, asked.read, answered):
                     pass
-        except (OSError, ValueError):
+        except OSError, ValueError:
             near.close()
         finally:
             with self._lock:

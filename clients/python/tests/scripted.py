@@ -1,9 +1,8 @@
 """A node without sockets. It answers requests as the test decides."""
 
-from __future__ import annotations
-
 import json
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 from tenure import AsyncClient, Client, clock
 from tenure._internal.call import task_connections as tasks

@@ -1,7 +1,5 @@
 """A node on real ports of loopback. It grants every request, unless a test decides otherwise."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

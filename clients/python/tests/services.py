@@ -1,15 +1,13 @@
 """The same service on each framework, behind a real server, and a client that sends any request."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client
 import socket
 import threading
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Callable
+from typing import Any
 
 import fastapi
 import flask

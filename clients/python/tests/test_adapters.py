@@ -1,7 +1,5 @@
 """The contract test on each adapter, and the table in the tools for migrations."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import runpy

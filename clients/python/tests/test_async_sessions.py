@@ -8,7 +8,7 @@ import sys
 import uuid
 from collections.abc import AsyncIterator
 from functools import partial
-from typing import Annotated, Any, Optional
+from typing import Annotated, Any
 
 import fastapi
 import pytest
@@ -30,7 +30,7 @@ from test_session_dependency import KEYS, copying
 pytestmark = [pytest.mark.anyio, on_postgresql]
 MODES = pytest.mark.parametrize("commits", [True, False])
 SOURCES = pytest.mark.parametrize("source", ["sessions", "engine"])
-Key = Optional[str]
+Key = str | None
 
 
 class Shop(Service):
@@ -268,7 +268,7 @@ async def test_a_joined_once_is_undone_with_its_writes(shop: Shop, source: str) 
 
 
 @pytest.mark.parametrize("isolation", [None, "serializable"])
-async def test_a_level_is_never_lowered_silently(shop: Shop, isolation: Optional[str]) -> None:
+async def test_a_level_is_never_lowered_silently(shop: Shop, isolation: str | None) -> None:
     async def handler(db: AsyncSession) -> Any:
         await db.connection(execution_options={"isolation_level": "SERIALIZABLE"})
         return await db.scalar(text("SHOW transaction_isolation"))

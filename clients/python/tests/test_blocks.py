@@ -1,7 +1,5 @@
 """Tests of what the client learns about the block in which an action runs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

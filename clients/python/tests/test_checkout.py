@@ -1,12 +1,10 @@
 """A checkout on each database, and its refusals. tests/checkout has the crashes and the races."""
 
-from __future__ import annotations
-
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from types import SimpleNamespace
-from typing import Any, Callable
+from typing import Any
 
 import flask
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the commands on a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

@@ -1,7 +1,5 @@
 """Tests of ``consume`` beyond the shared scenarios in tests/clients."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

@@ -1,7 +1,5 @@
 """The warning about a wait that spans many short calls of ``consume``, as in the recipes."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer

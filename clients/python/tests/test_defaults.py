@@ -1,7 +1,5 @@
 """Tests that this client and `tenure run` have the defaults and limits of all clients."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

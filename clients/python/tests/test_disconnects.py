@@ -1,7 +1,5 @@
 """A handler runs in its request's task, and real ASGI servers let it outlive its client."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

@@ -1,7 +1,5 @@
 """A Django view behind a plain wrapper can copy and serialize the head of its request."""
 
-from __future__ import annotations
-
 import copy
 import gc
 import json

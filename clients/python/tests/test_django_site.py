@@ -1,7 +1,5 @@
 """Runs the tests of django_site.py."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Django's CSRF check behind the plain wrappers. Each test needs a process of its own."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

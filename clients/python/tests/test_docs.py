@@ -1,7 +1,5 @@
 """Tests that the examples in the documentation run, and that the package can be installed."""
 
-from __future__ import annotations
-
 import doctest
 import os
 import re

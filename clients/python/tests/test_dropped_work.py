@@ -1,7 +1,5 @@
 """Calls that could report work as done although it is not, or do it out of order."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from concurrent.futures import Future, ThreadPoolExecutor

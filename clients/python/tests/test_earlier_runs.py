@@ -1,12 +1,8 @@
 """Tests of what an action learns, and can report, about earlier and later runs of it."""
 
-from __future__ import annotations
-
 import asyncio
-import builtins
 import concurrent.futures
 import json
-import sys
 import threading
 
 import pytest
@@ -101,10 +97,7 @@ def test_an_unsure_inside_another_error_keeps_the_record() -> None:
     unsure = Unsure("it may be charged")
     caused, followed, circle = OSError(), OSError(), OSError()
     caused.__cause__, followed.__context__, circle.__cause__ = unsure, unsure, circle
-    errors: list[Exception] = [caused, followed, circle]
-    if sys.version_info >= (3, 11):
-        errors.append(builtins.ExceptionGroup("of a task group", [circle, unsure]))
-    for error in errors:
+    for error in (caused, followed, circle, ExceptionGroup("of a task group", [circle, unsure])):
         node = Node()
         with pytest.raises(type(error)), node.client().lease("s", "k"):
             raise error

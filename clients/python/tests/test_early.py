@@ -1,7 +1,5 @@
 """Tests of ``return_early``, beyond the scenarios that all clients share."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import subprocess

@@ -1,7 +1,5 @@
 """A lease without a result ends as the table says that all clients share."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Tests of what a client finds at its endpoints: either port of a node, or something else."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

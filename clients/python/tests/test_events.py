@@ -1,7 +1,5 @@
 """Tests of the events that a service can count."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

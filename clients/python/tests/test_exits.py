@@ -1,7 +1,5 @@
 """Tests of what becomes of results and locks when a process ends."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Receipts without the cluster: the call without a lease, and the middleware's fallback."""
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 

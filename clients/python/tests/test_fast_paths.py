@@ -1,15 +1,14 @@
 """The fast paths for large results agree with the general ones, on seeded random values."""
 
-from __future__ import annotations
-
 import base64
 import collections
 import enum
 import json
 import random
+from collections.abc import Callable
 from datetime import date
 from decimal import Decimal
-from typing import Any, Callable, Optional
+from typing import Any
 from uuid import UUID
 
 import pytest
@@ -21,7 +20,7 @@ from tenure._internal.value.shape import is_plain, shape_of, walk
 from tenure.commands import Complete
 
 
-class Color(str, enum.Enum):
+class Color(str, enum.Enum):  # noqa: UP042 - unlike that of a StrEnum, its str() is not its value
     RED = "a"
 
 
@@ -86,9 +85,9 @@ def test_a_deep_value_takes_the_walk_and_a_circular_one_is_refused() -> None:
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
-        (list[Optional[float]], [None, 2.0]),
-        (dict[Optional[Decimal], Optional[date]], {None: date(2027, 1, 5), Decimal(1): None}),
-        (Optional[Missing], Missing.VALUE),
+        (list[float | None], [None, 2.0]),
+        (dict[Decimal | None, date | None], {None: date(2027, 1, 5), Decimal(1): None}),
+        (Missing | None, Missing.VALUE),
     ],
 )
 def test_an_optional_type_is_read_as_any_union_is(kind: Any, value: object) -> None:

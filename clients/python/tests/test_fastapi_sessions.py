@@ -4,7 +4,8 @@ import asyncio
 import contextlib
 import json
 import uuid
-from typing import Annotated, Any, Callable, Optional
+from collections.abc import Callable
+from typing import Annotated, Any
 
 import fastapi
 import pytest
@@ -72,7 +73,7 @@ class Service:
         with Session(self.engine) as db:
             return sorted(db.scalars(sqlalchemy.select(Order.value).filter_by(name=self.name)))
 
-    async def post(self, key: Optional[str] = "k", path: str = "/orders/1/") -> tuple[int, Any]:
+    async def post(self, key: str | None = "k", path: str = "/orders/1/") -> tuple[int, Any]:
         async def send(message: asgi.Message) -> None:
             sent.append(message)
             self.rows_at_response = self.rows()
@@ -90,7 +91,7 @@ class Service:
 
 @pytest.mark.parametrize("key", ["k", None])
 @pytest.mark.parametrize("ending", ["commit", "flush"])
-async def test_a_handler_needs_no_branch(engine: Any, key: Optional[str], ending: str) -> None:
+async def test_a_handler_needs_no_branch(engine: Any, key: str | None, ending: str) -> None:
     def handler(db: Session) -> int:
         service.add(db, 2)
         db.flush()
@@ -186,7 +187,7 @@ async def test_a_joined_once_is_undone_by_a_rollback(engine: Any) -> None:
 
 @on_postgresql
 @pytest.mark.parametrize("key", ["k", None])
-async def test_a_background_task_follows_the_commit(engine: Any, key: Optional[str]) -> None:
+async def test_a_background_task_follows_the_commit(engine: Any, key: str | None) -> None:
     def later(db: Session, order: Order) -> None:
         service.add(db, order.value + len(service.rows()))
         db.commit()
@@ -205,7 +206,7 @@ async def test_a_background_task_follows_the_commit(engine: Any, key: Optional[s
 
 @on_postgresql
 @pytest.mark.parametrize("isolation", [None, "serializable"])
-async def test_a_level_is_never_lowered_silently(engine: Any, isolation: Optional[str]) -> None:
+async def test_a_level_is_never_lowered_silently(engine: Any, isolation: str | None) -> None:
     def handler(db: Session) -> Any:
         db.connection(execution_options={"isolation_level": "SERIALIZABLE"})
         return db.scalar(sqlalchemy.text("SHOW transaction_isolation"))

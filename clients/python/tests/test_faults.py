@@ -1,8 +1,6 @@
 """Tests of calls over connections that break. All sends of a call carry the same attempt or token,
 and no call reports a wrong outcome."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import threading

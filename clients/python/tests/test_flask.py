@@ -1,7 +1,5 @@
 """The Flask extension, with Flask-Login, and the manual's guest checkout."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import itertools

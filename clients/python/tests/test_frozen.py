@@ -1,7 +1,5 @@
 """A dataclass with the quick constructor behaves like one with the standard constructor."""
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import pickle

@@ -1,7 +1,5 @@
 """Tests of a client behind a gateway, where the nodes' own addresses may be out of reach."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """What becomes of a connection whose request is given up, and of a dial that takes long."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -1,7 +1,5 @@
 """Tests under gevent and eventlet, with a client that was made and used before they patched."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import json
 import os

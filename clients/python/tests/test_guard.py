@@ -1,7 +1,5 @@
 """Tests of leases at the end of their blocks. A scripted node answers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Real holders compete for one record, while their processes are killed and stopped."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

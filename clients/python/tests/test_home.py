@@ -1,12 +1,10 @@
 """When a client with a region stays at its home node, leaves it, and returns."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import threading
-from collections.abc import Iterator
-from typing import Any, Callable
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 

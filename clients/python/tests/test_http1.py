@@ -1,7 +1,5 @@
 """Tests of HTTP answers that arrive in pieces or are broken."""
 
-from __future__ import annotations
-
 import pytest
 
 from tenure._internal.call.http1 import BODY_BYTES, NotHttp, Reader, Response, request

@@ -1,7 +1,5 @@
 """Tests of the middleware without a framework: what it stores, and what odd servers do to it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

@@ -1,7 +1,5 @@
 """What ``import tenure`` loads."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

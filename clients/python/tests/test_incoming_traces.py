@@ -1,7 +1,5 @@
 """The client's spans beside the real instrumentation of Flask and Django."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """An application's own middleware, between whole-request receipts and the router."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
@@ -26,7 +24,7 @@ async def test_a_timed_out_handler_cannot_commit_in_its_dependency(engine: Any) 
         await begun.wait()
         try:
             return await asyncio.wait_for(following, 0)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             return fastapi.Response(None, 504, background=BackgroundTask(go_on))
 
     async def get_db(request: fastapi.Request) -> AsyncIterator[Any]:

@@ -1,7 +1,5 @@
 """Tests that this client reads settings as all clients do."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

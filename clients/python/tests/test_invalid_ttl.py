@@ -1,7 +1,5 @@
 """A complete with an invalid TTL raises, and its action still never runs again."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

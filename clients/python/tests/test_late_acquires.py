@@ -1,7 +1,5 @@
 """A late copy of a resent acquire must not take a record whose result has expired."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from itertools import chain, repeat

@@ -1,7 +1,5 @@
 """The guard against late queries stops those queries, and nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

@@ -1,7 +1,5 @@
 """The import rules of pyproject.toml notice a wrong import in a copy of the package."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,9 +1,10 @@
-"""From Python 3.14 on, an annotation is evaluated when it is read."""
-
-from __future__ import annotations
+"""An annotation is evaluated when it is read, or is a string if its module says so."""
 
 import os
 import subprocess
+import sys
+
+import pytest
 
 from conftest import PACKAGE
 
@@ -37,12 +38,13 @@ main()
 """
 
 
-def test_a_result_keeps_its_type_if_an_argument_has_none_at_run_time() -> None:
-    find = [
-        "bash",
-        "-c",
-        "source scripts/setup && install_conda python 3.14 >&2 && type -P python3.14",
-    ]
-    python = subprocess.check_output(find, cwd=PACKAGE.parents[1], text=True).strip()
+# A string cannot name a class of an enclosing function.
+STRINGS = "from __future__ import annotations" + PROGRAM.replace(
+    "main():", "main():\n    global Charge"
+)
+
+
+@pytest.mark.parametrize("program", [PROGRAM, STRINGS], ids=["lazy", "strings"])
+def test_a_result_keeps_its_type_if_an_argument_has_none_at_run_time(program: str) -> None:
     environment = {**os.environ, "PYTHONPATH": f"{PACKAGE / 'src'}{os.pathsep}{PACKAGE / 'tests'}"}
-    subprocess.run([python, "-c", PROGRAM], env=environment, check=True)
+    subprocess.run([sys.executable, "-c", program], env=environment, check=True)

@@ -1,7 +1,5 @@
 """Tests of leases: heartbeats, and noticing in time that a lease is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

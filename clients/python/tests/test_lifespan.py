@@ -1,7 +1,5 @@
 """The end of an ASGI application's lifespan."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A receipt's transaction has one owner and one lifetime, whatever ordinary code runs in it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

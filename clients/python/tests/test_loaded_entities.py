@@ -1,17 +1,15 @@
 """Locks and actions on SQLAlchemy entities that a session has loaded before them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, Callable, TypeVar
+from typing import Any
 
 import anyio
 import pytest
@@ -37,8 +35,6 @@ from cluster import PATIENCE
 from tenure.asgi import Idempotency
 from tenure.fastapi import session_dependency
 from test_receipts import Undo, engine, on_postgresql  # noqa: F401 - a fixture
-
-T = TypeVar("T")
 
 
 class Base(DeclarativeBase):
@@ -116,7 +112,7 @@ def bank(client: tenure.Client, engine: sqlalchemy.Engine, key: str) -> Bank:  #
     return Bank(client, engine, key)
 
 
-def in_thread(function: Callable[[], T]) -> T:
+def in_thread[T](function: Callable[[], T]) -> T:
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(function).result(PATIENCE)
 

@@ -1,8 +1,6 @@
 """Tests of locks, and of the cleanup after an acquire that was given up. tests/clients has the
 rules that all languages share."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading
@@ -129,7 +127,8 @@ def test_max_hold_cancels_a_task_and_a_late_result_is_still_stored() -> None:
             with pytest.raises(LeaseLost, match="max_hold"):
                 await client.once("s", "k", asyncio.Event().wait, max_hold=0.01)
             assert await client.once("s", "k", stubborn, max_hold=0.01) == Ran("late")
-        assert getattr(asyncio.current_task(), "cancelling", int)() == 0
+        assert (task := asyncio.current_task()) is not None
+        assert task.cancelling() == 0
 
     node = Node()
     asyncio.run(main())

@@ -1,11 +1,9 @@
 """The fallback's two rules: a short outage fails no request, and a long one ties nothing up."""
 
-from __future__ import annotations
-
 import asyncio
 import json
-from collections.abc import Iterator
-from typing import Any, Callable
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 

@@ -1,7 +1,5 @@
 """The thread that looks up a host name does not disturb the mocks of a program, or its exit."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

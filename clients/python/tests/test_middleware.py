@@ -1,7 +1,5 @@
 """Tests of the middleware on each framework, over real HTTP, while clients or handlers fail."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import itertools
@@ -9,10 +7,10 @@ import json
 import re
 import threading
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from http.client import IncompleteRead
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 
 import pytest
 

@@ -9,7 +9,7 @@ from datetime import date, timedelta
 from decimal import Decimal
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Any, Final, Optional
+from typing import Any, Final
 
 import attrs
 import pydantic
@@ -62,7 +62,7 @@ class Hidden:
 class Job:
     took: Final[timedelta]
     files: deque[Path]
-    host: Optional[IPv4Address]
+    host: IPv4Address | None
     lock: Any = field(default_factory=threading.Lock, init=False, compare=False, repr=False)
     unset: int = field(init=False, repr=False)
 

@@ -1,7 +1,5 @@
 """SQLAlchemy 1.4 is refused with an error that names the required version."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 

@@ -1,7 +1,5 @@
 """Receipts on the oldest FastAPI and Starlette that the package declares, and on older ones."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

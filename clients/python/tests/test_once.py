@@ -1,7 +1,5 @@
 """Tests of ``once``: an action runs only once, whatever happens."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import json

@@ -1,7 +1,5 @@
 """A lock or a ``once`` that has written in a transaction of Django or SQLAlchemy ends with it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
@@ -9,9 +7,10 @@ import gc
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, Callable
+from typing import Any
 
 import pytest
 import sqlalchemy

@@ -1,7 +1,5 @@
 """Spans and metrics, through the real SDK and a real node."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import threading

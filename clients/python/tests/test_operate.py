@@ -1,7 +1,5 @@
 """Tests of the calls of operators: list, cluster and erase."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import TYPE_CHECKING, Any

@@ -1,8 +1,6 @@
 """A service with the fallback keeps serving while its workers die, and its whole cluster is frozen,
 killed and restarted. TENURE_TEST_OUTAGE_KEYS raises the number of keys."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import http.client
@@ -71,7 +69,7 @@ def order(service: Service, key: str, death: str = "never") -> tuple[str, int]:
             response = service.ask(
                 keys=[key], headers=[("x-die", deaths.pop() if deaths else "never")]
             )
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None
         # Without a Content-Length, a dying worker can cut the body off.
         if response.status == 201:

@@ -1,7 +1,5 @@
 """The rules for overdue requests and slow dials that the shared table does not cover."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from typing import Any

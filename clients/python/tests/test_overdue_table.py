@@ -1,7 +1,5 @@
 """Plays the rules for overdue requests that all clients share. The table describes its fields."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

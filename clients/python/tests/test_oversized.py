@@ -1,7 +1,5 @@
 """Tests of results that exceed the cluster's maximum result size."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks the rules of a lease in every state that its events can reach."""
 
-from __future__ import annotations
-
 import ast
 import functools
 import itertools

@@ -1,15 +1,14 @@
 """Tests of the persistence layer with the idempotency utility of Powertools."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import json
 import os
 import threading
 import time
-from datetime import datetime, timedelta, timezone
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any
 
 import pytest
 from aws_lambda_powertools.utilities.idempotency import (
@@ -151,7 +150,7 @@ def test_an_exception_in_a_forked_child_releases_nothing(key: str) -> None:
 def repeated_hour(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Sets a time zone in which summer time ended 20 minutes ago. So the time of day was the same
     60 minutes ago."""
-    ended = datetime.now(timezone.utc) - timedelta(minutes=20)
+    ended = datetime.now(UTC) - timedelta(minutes=20)
     began = ended - timedelta(days=30)
     # The rule gives the end in summer time, which is an hour ahead of UTC.
     end = f"{ended.timetuple().tm_yday - 1}/{ended.hour + 1}:{ended:%M:%S}"

@@ -1,7 +1,5 @@
 """What a handler and a job need to call a provider and to finish a request."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,11 +1,9 @@
 """Requests without a user, excluded paths and trailing slashes, on each framework."""
 
-from __future__ import annotations
-
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from typing import Any, Callable
+from typing import Any
 
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests of concurrent calls in one process for the same name. A scripted node answers them."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import gc

@@ -3,8 +3,6 @@
 tests/queues has real brokers.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -13,8 +11,9 @@ import runpy
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 from unittest.mock import DEFAULT, Mock
 
 import dramatiq
@@ -87,6 +86,8 @@ def test_dramatiq(deliveries: Any, capsys: pytest.CaptureFixture[str]) -> None:
     assert (receipts(capsys), broker.dead_letters) == (["a", "b"], [])
 
 
+# Dramatiq logs a traceback through the example, to which runpy gives no loader.
+@pytest.mark.filterwarnings("ignore:Module globals is missing a __spec__.loader")
 def test_dramatiq_defers_a_message_without_a_retry_and_holds_its_pipeline(
     tenure_cluster: Cluster, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

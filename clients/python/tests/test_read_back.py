@@ -1,10 +1,8 @@
 """Tests of results that do not decode to an equal value: the first caller still gets them."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 from uuid import UUID
 
@@ -63,7 +61,7 @@ JSON = "application/json"
     [
         (Envelope({"id": ID, 7: (1, {ID})}), JSON),
         (Envelope(Base(data=ID)), JSON),
-        (Base(data=datetime(2024, 5, 1, tzinfo=timezone.utc)), JSON),
+        (Base(data=datetime(2024, 5, 1, tzinfo=UTC)), JSON),
         (OneWay(number=1), JSON),
         ("for WriteOnly", JSON),
         (Secret(word=pydantic.SecretStr("hidden")), NO_RESULT),

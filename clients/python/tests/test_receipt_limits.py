@@ -1,7 +1,5 @@
 """Receipts in a database that deadlocks, locks their table, or is a replica."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Iterator

@@ -1,17 +1,15 @@
 """Receipts in the transactions of Django and SQLAlchemy. tests/clients has the rules that all
 languages share."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
 import os
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 
 import django.db
 import psycopg

@@ -1,8 +1,6 @@
 """Tests of the ways to protect a side effect. The holder is killed at the worst moment: after the
 effect of its action, and before the result is recorded."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sqlite3

@@ -1,7 +1,5 @@
 """Tests of a client with a region."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,11 +1,9 @@
 """A response that a framework has made from an error is not stored as a success."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-from collections.abc import Iterator
-from typing import Any, Callable
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import fastapi
 import flask

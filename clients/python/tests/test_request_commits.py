@@ -1,7 +1,5 @@
 """With whole-request receipts, a handler's commits count, or the response is a 500."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The holder's name of a request, and the route on its counter."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """An ASGI handler and its principal function run in the task of their request."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """Receipts for a whole request: the handler runs in the transaction, and its response commits."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

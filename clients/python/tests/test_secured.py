@@ -1,7 +1,5 @@
 """Tests of TLS and credentials, against a scripted node that speaks TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import ssl

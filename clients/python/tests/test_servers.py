@@ -1,7 +1,5 @@
 """``return_early`` in the workers of real uWSGI and Hypercorn servers."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os
@@ -15,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from cluster import PATIENCE, wait_for
-from conftest import PACKAGE
 from tenure import RecordComplete
 from tenure._internal.call import signal_mask
 from tenure.testing import Cluster
@@ -40,31 +37,22 @@ def application(environ, start):
         start("200 Returned", [])
     return [b"done"]
 """
-UWSGI = "uwsgi --master --enable-threads"
-
-
-@pytest.fixture(scope="module")
-def uwsgi() -> list[str]:
-    """Debian's build. The one on PyPI takes a minute to compile."""
-    unpack = "source scripts/setup; unpack_command uwsgi-core uwsgi-plugin-python3"
-    find = ["bash", "-c", f"{unpack}; type -P uwsgi-core"]
-    found = Path(subprocess.check_output(find, cwd=PACKAGE.parents[1], text=True).strip())
-    plugins = [*found.parents[1].glob("**/lib/uwsgi/plugins/python3*_plugin.so")]
-    return [str(found), f"--plugin={plugins[0]}", "--wsgi-file=shop.py", "--die-on-term"]
+UWSGI = "uwsgi --master"
 
 
 @contextlib.contextmanager
 def serving(
-    server: str, uwsgi: list[str], node: Cluster, folder: Path
+    server: str, node: Cluster, folder: Path
 ) -> Iterator[tuple[subprocess.Popen[bytes], int]]:
     (folder / "shop.py").write_text(SITE)
     name, *flags = server.split()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         fd = listener.fileno()
-        command = [*uwsgi, *flags, f"--http-socket=fd://{fd}", "--logto=log"]
+        command = [str(Path(sys.executable).with_name("uwsgi")), *flags, "--die-on-term"]
+        command += ["--wsgi-file=shop.py", f"--http-socket=fd://{fd}", "--logto=log"]
         if name == "hypercorn":
             command = [sys.executable, "-m", name, *flags, f"--bind=fd://{fd}", "shop:application"]
-        # A name is looked up in a thread, which must also work where uWSGI has none enabled.
+        # A name is looked up in a thread, which must also work under uWSGI.
         endpoint = node.endpoints[0].replace("127.0.0.1", "localhost")
         settings = {**environment(), "TENURE_ENDPOINTS": endpoint}
         process = subprocess.Popen(
@@ -90,10 +78,10 @@ def has_returned_early(port: int, key: str) -> bool:
     "server", [UWSGI, f"{UWSGI} --lazy-apps", f"{UWSGI} --threads=2", "hypercorn"]
 )
 def test_a_worker_returns_early_and_records_at_sigterm(
-    server: str, uwsgi: list[str], node: Cluster, key: str, tmp_path: Path
+    server: str, node: Cluster, key: str, tmp_path: Path
 ) -> None:
     node.answer("no_leader", "complete", key=key, times=100_000)
-    with serving(server, uwsgi, node, tmp_path) as (process, port):
+    with serving(server, node, tmp_path) as (process, port):
         assert has_returned_early(port, key)
         if "uwsgi" in server:
             # A worker runs no exit hooks until it has ended its request, which it then logs.
@@ -108,14 +96,14 @@ def test_a_worker_returns_early_and_records_at_sigterm(
 
 @pytest.mark.parametrize(
     "server",
-    [f"{UWSGI} --skip-atexit-teardown", "uwsgi --master", "hypercorn --workers=2"],
+    [f"{UWSGI} --skip-atexit-teardown", "hypercorn --workers=2"],
 )
 def test_a_worker_that_may_not_record_later_waits(
-    server: str, uwsgi: list[str], node: Cluster, key: str, tmp_path: Path
+    server: str, node: Cluster, key: str, tmp_path: Path
 ) -> None:
     # Only a call that waits for its complete learns that the record was stolen.
     node.steal("s", key, "complete")
-    with serving(server, uwsgi, node, tmp_path) as (_, port):
+    with serving(server, node, tmp_path) as (_, port):
         assert not has_returned_early(port, key)
 
 
@@ -130,10 +118,10 @@ def blocked_signals(process: str) -> list[set[int]]:
 
 
 def test_only_the_main_thread_of_a_uwsgi_worker_receives_its_stop_signal(
-    uwsgi: list[str], node: Cluster, key: str, tmp_path: Path
+    node: Cluster, key: str, tmp_path: Path
 ) -> None:
     node.answer("no_leader", "complete", key=key, times=100_000)
-    with serving(UWSGI, uwsgi, node, tmp_path) as (_, port):
+    with serving(UWSGI, node, tmp_path) as (_, port):
         assert has_returned_early(port, key)
         log = tmp_path / "log"
         wait_for(lambda: "worker 1 (pid: " in log.read_text(), "the master logs its worker")

@@ -2,7 +2,8 @@
 
 import asyncio
 import uuid
-from typing import Annotated, Any, Callable, Optional
+from collections.abc import Callable
+from typing import Annotated, Any
 
 import fastapi
 import pytest
@@ -59,7 +60,7 @@ class Shop(Service):
 @KEYS
 @pytest.mark.parametrize("status", [200, 402])
 async def test_a_write_without_a_commit_is_discarded(
-    engine: Any, key: Optional[str], status: int
+    engine: Any, key: str | None, status: int
 ) -> None:
     def handler(db: Session) -> Any:
         shop.add(db)
@@ -76,7 +77,7 @@ async def test_a_write_without_a_commit_is_discarded(
 @KEYS
 @pytest.mark.parametrize("is_stream", [False, True])
 async def test_the_handlers_own_commit_counts(
-    engine: Any, key: Optional[str], is_stream: bool
+    engine: Any, key: str | None, is_stream: bool
 ) -> None:
     def write(db: Session) -> int:
         shop.add(db)
@@ -95,7 +96,7 @@ async def test_the_handlers_own_commit_counts(
 
 @KEYS
 async def test_a_session_that_only_reads_does_not_undo_the_commit_of_another(
-    engine: Any, key: Optional[str]
+    engine: Any, key: str | None
 ) -> None:
     def handler(db: Session, other: Session) -> int:
         db.scalar(sqlalchemy.select(Order).limit(1))
@@ -124,7 +125,7 @@ async def test_a_discard_that_would_undo_a_commit_fails_the_request(engine: Any)
 
 
 @KEYS
-async def test_a_background_task_reads_a_refreshed_entity(engine: Any, key: Optional[str]) -> None:
+async def test_a_background_task_reads_a_refreshed_entity(engine: Any, key: str | None) -> None:
     def handler(db: Session) -> Any:
         db.add(order := Order(name=shop.name, value=1))
         db.commit()

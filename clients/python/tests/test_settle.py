@@ -1,7 +1,5 @@
 """Tests which answers settle a call. There is no cluster: the tests give the answers."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from pathlib import Path

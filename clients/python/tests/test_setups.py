@@ -1,7 +1,5 @@
 """The README's complete setups at both steps, and the manual's test with three sends."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

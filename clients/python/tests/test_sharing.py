@@ -1,7 +1,5 @@
 """Tests of many calls at once: what they share, and what each keeps for itself."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import gc

@@ -1,7 +1,5 @@
 """Host names whose lookups hang, outlast a dial, or succeed only in the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Networks that are slow or change their leader, and in which no connection has failed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -1,7 +1,5 @@
 """What a statement's text says about its effect."""
 
-from __future__ import annotations
-
 import contextvars
 
 import pytest

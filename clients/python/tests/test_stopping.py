@@ -1,7 +1,5 @@
 """Locks and calls under signals, cancellation, outages and ``close``."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -59,11 +57,13 @@ class SoftTimeLimitExceeded(Exception):
 def test_a_signal_at_any_call_leaves_no_heartbeat(wrapper: str) -> None:
     """Python runs signal handlers where a function begins, and after a built-in one returns."""
 
-    def profile(frame: Any, event: str, _: object) -> None:
+    def profile(frame: Any, event: str, called: Any) -> None:
         is_ours = frame.f_globals["__name__"].startswith("tenure.")
         # Unlike a signal, a profiler that fails as a generator resumes skips its cleanup.
         begins = event == "call" and not frame.f_code.co_flags & inspect.CO_GENERATOR
-        if is_ours and (begins or event == "c_return") and next(calls) == point:
+        # No handler runs between a lock's `__enter__` and its block.
+        returns = event == "c_return" and called.__name__ != "__enter__"
+        if is_ours and (begins or returns) and next(calls) == point:
             raise SoftTimeLimitExceeded
 
     def block(key: int) -> None:

@@ -1,7 +1,5 @@
 """Tests of :mod:`tenure.testing`. They are recipes, too: what production will do one day."""
 
-from __future__ import annotations
-
 import threading
 from datetime import timedelta
 from typing import TYPE_CHECKING

@@ -1,13 +1,11 @@
 """A timeout ends a call, also if a name lookup hangs or the test has stopped the clock."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from typing import Any, Callable
+from typing import Any
 
 import freezegun
 import pytest

@@ -1,12 +1,10 @@
 """Each call of an AsyncClient ends, whatever happens in the timer that watches the deadlines."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 
 import pytest
 

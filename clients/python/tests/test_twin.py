@@ -3,8 +3,6 @@
 `python tests/test_twin.py` writes it anew. It is never edited by hand.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys
@@ -30,7 +28,7 @@ RULES = [
     (r", Entering\b", ""),
     (r"\bAwaitable\[(\w+(\[\w+\])?)\]", r"\1"),
     (r"\bCoroutine\[Any, Any, (\w+)\]", r"\1"),
-    (r"\bAwaitable, Coroutine, ", ""),
+    (r"\bAwaitable, Callable, Coroutine, ", "Callable, "),
 ]
 
 

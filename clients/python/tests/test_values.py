@@ -7,9 +7,9 @@ import hashlib
 import json
 from collections import Counter
 from dataclasses import dataclass, field
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, Generic, Literal, NamedTuple, Optional, TypedDict, TypeVar, Union
+from typing import Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
 from uuid import UUID
 
 import pydantic
@@ -62,13 +62,21 @@ class Small:
 
 @dataclass
 class Large(Small):
-    parent: Optional[Large] = None
+    parent: Large | None = None
     size: int = field(default=3, init=False)
 
 
 @dataclass(frozen=True)
-class Box(Generic[T]):
+class Box(Generic[T]):  # noqa: UP046 - both forms are tested
     items: list[T]
+
+
+@dataclass(frozen=True)
+class Crate[Item]:
+    items: list[Item]
+
+
+type Crates[Item] = list[Crate[Item]]
 
 
 @pytest.mark.parametrize(
@@ -79,26 +87,34 @@ class Box(Generic[T]):
         (Any, {2.5: [], True: {}}),
         (Any, 10**40),
         (Large, Large(ID, Large(ID))),
-        (Union[Small, Large], Large(ID)),
+        (Small | Large, Large(ID)),
         (Box[bytes], Box([b"\xff"])),
+        (Crates[bytes], [Crate([b"\xff"])]),
         (dict[UUID, set[Colour]], {ID: {Colour.RED}}),
         (dict[int, tuple[Decimal, ...]], {1: (Decimal("1.10"),)}),
+        (frozendict[UUID, Small], frozendict({ID: Small(ID)})),
+        (frozendict, frozendict(a=1)),
         (Point, Point(1, date(2024, 5, 1))),
         (list[Line], [{"price": Decimal("1E+30")}]),
-        (Optional[Model], Model(Total=Decimal("0.10"))),
-        (tuple[time, datetime], (time(1, 2), datetime(2024, 5, 1, 1, 2, 3, 4, timezone.utc))),
+        (Model | None, Model(Total=Decimal("0.10"))),
+        (tuple[time, datetime], (time(1, 2), datetime(2024, 5, 1, 1, 2, 3, 4, UTC))),
         (Literal["a", 1], 1),
         (Any, [Decimal("1.10"), None, b"\xff", time(1, 2), timedelta(seconds=-1.5), 2**63 + 1]),
-        (dict[str, Any], {"id": ID, "at": datetime(2024, 5, 1, 1, 2, 3, 4, timezone.utc)}),
-        (Union[str, Decimal], Decimal(1)),
+        (dict[str, Any], {"id": ID, "at": datetime(2024, 5, 1, 1, 2, 3, 4, UTC)}),
+        (str | Decimal, Decimal(1)),
         (date, datetime(2024, 5, 1, 12)),
         # The annotation is wrong, as it may be in a program that works.
         (Small, {"id": str(ID)}),
-        (Union[Decimal, str], "1.5"),
+        (Decimal | str, "1.5"),
     ],
 )
 def test_a_replay_is_the_same_value(kind: Any, value: object) -> None:
     assert repr(Json(kind).decode(Json(kind).encode(value))) == repr(value)
+
+
+def test_an_untyped_frozendict_is_replayed_as_an_equal_dict() -> None:
+    value = [frozendict({1: Decimal(1), "a": (2,)})]
+    assert Json().decode(Json().encode(value)) == value
 
 
 @pytest.mark.parametrize(
@@ -141,7 +157,7 @@ def test_other_readers_get_ordinary_json() -> None:
 
 def test_an_annotation_names_the_type() -> None:
     async def typed(unresolved: Missing) -> list[Small]: ...  # type: ignore[name-defined,empty-body]  # noqa: F821
-    def loose() -> Union[Named, Counter[str], Literal[1]]: ...  # type: ignore[empty-body]
+    def loose() -> Named | Counter[str] | Literal[1]: ...  # type: ignore[empty-body]
     def plain() -> dict[str, int]: ...  # type: ignore[empty-body]
     def unresolved() -> Missing: ...  # type: ignore[name-defined]  # noqa: F821
 
@@ -190,7 +206,7 @@ def test_the_error_for_a_dataclass_without_its_type_suggests_an_annotation() -> 
             client.once("s", "k", object)
 
 
-class Status(str, enum.Enum):
+class Status(str, enum.Enum):  # noqa: UP042 - unlike that of a StrEnum, its str() is not its value
     PAID = "paid"
 
 

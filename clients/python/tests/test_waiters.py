@@ -1,8 +1,6 @@
 """Tests of waiters that outnumber their sockets, and of waiters whose node is slow.
 tests/clients has the frozen leader."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Lock waiters take turns only when they outnumber all of their sockets."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.request import urlopen
 

@@ -11,15 +11,13 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 import callers
 import regional
 from command import header, ms, parser_of, positive, row, run
 from links import Links
 from stores import REGIONS, Etcd, Node, Store, Tenure, until
-
-T = TypeVar("T")
 
 SAMPLES = 15
 DUPLICATES = 10_000
@@ -39,7 +37,7 @@ def new_key() -> str:
     return uuid.uuid4().hex
 
 
-def timed(call: Callable[..., T], region: str, *more: object) -> tuple[float, T]:
+def timed[T](call: Callable[..., T], region: str, *more: object) -> tuple[float, T]:
     """The time and the result of a call that must succeed."""
     began = time.monotonic()
     if not (result := call(region, *more)):

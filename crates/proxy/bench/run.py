@@ -4,8 +4,6 @@ The upstream is an nginx that answers at once, and the load comes from wrk. Each
 median of interleaved rounds.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """What holders do under their leases. As a program, this is the command of `tenure run`."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

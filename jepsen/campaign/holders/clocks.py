@@ -1,7 +1,5 @@
 """Jumps of the clocks of a Python holder. A file for each clock has its offset."""
 
-from __future__ import annotations
-
 import time
 
 from journal import STORE

@@ -1,7 +1,5 @@
 """The faults of holders. Those of nodes come from `tenure chaos`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

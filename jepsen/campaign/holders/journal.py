@@ -1,7 +1,5 @@
 """The file to which all processes of a run append what they do, and what else they share."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """A Python holder: it takes one lease after the other, with one client."""
 
-from __future__ import annotations
-
 import os
 import random
 import sys

@@ -1,7 +1,5 @@
 """Runs real holders with faults. Exit codes: 0 valid, 1 invalid, 2 not tested."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

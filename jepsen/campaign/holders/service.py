@@ -1,7 +1,5 @@
 """The service that `tenure chaos` runs: holders, their faults, and a reader of each record."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

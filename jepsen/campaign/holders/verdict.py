@@ -1,7 +1,5 @@
 """Judges a journal."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from faults import FAULTS

@@ -1,8 +1,6 @@
 """A Django shop whose existing view places the order. It has ATOMIC_REQUESTS and whole-request
 receipts, which the checkout turns off for its own route. Its arguments are those of manage.py."""
 
-from __future__ import annotations
-
 import os
 from importlib import import_module
 from typing import Any

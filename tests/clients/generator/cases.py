@@ -1,7 +1,5 @@
 """Enumerates and draws the cases of a wrapper, and turns each into a scenario."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -1,8 +1,6 @@
 """The network between one client and its node. Unlike the test cluster's faults, it can refuse
 connections and hold a withdrawal, and it needs no shared clock, so cases can run concurrently."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections import Counter

@@ -3,8 +3,6 @@
 The contract is docs/use/lease-endings.md. ``can`` looks up a subject's exceptions in subjects.yaml.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

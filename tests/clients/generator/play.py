@@ -1,7 +1,5 @@
 """The further steps of generated scenarios. None moves the cluster's clock or arms its faults."""
 
-from __future__ import annotations
-
 import copy
 import socket
 import time

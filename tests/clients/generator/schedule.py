@@ -4,8 +4,6 @@ In each phase that has events, the steps stop the call, at a gate or by holding 
 the events happen, the network recovers, and the call continues.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Splits what a client sends into requests, in HTTP and in the native protocol."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Which combinations of route, security, network, event and client are played."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Judges the programs after a case."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass

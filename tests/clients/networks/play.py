@@ -1,7 +1,5 @@
 """Plays one case with several clients, which share its cluster."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """One client in a driver of its own. It records its calls, and checks each against its deadline."""
 
-from __future__ import annotations
-
 import threading
 import time
 from contextlib import ExitStack

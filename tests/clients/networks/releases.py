@@ -1,7 +1,5 @@
 """The drivers of the last release's clients."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from pathlib import Path

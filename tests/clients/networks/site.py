@@ -1,7 +1,5 @@
 """A case's cluster, the route from the clients to it, and what happens to both."""
 
-from __future__ import annotations
-
 import copy
 from contextlib import ExitStack, closing
 

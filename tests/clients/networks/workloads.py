@@ -1,7 +1,5 @@
 """What a program does before, during and after the event: the values of the factor ``client``."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What happens to a cluster whose leader is in us."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

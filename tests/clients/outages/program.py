@@ -1,7 +1,5 @@
 """One client on a host of its own. It calls at a fixed rate, and records what it sees."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import random

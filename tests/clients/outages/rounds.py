@@ -1,7 +1,5 @@
 """One round: a new cluster, and new clients in several regions, which all share it."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import threading

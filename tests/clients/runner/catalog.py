@@ -1,7 +1,5 @@
 """Reads subjects and scenarios, and says which scenario is played with which wrapper."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`tenure run` as a wrapper: a call is a process, and its action is a shell."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import socket

@@ -1,7 +1,5 @@
 """The process of a driver, and the lines to and from it."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

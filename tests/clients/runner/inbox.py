@@ -1,10 +1,8 @@
 """What the calls of one scenario report: gates and outcomes."""
 
-from __future__ import annotations
-
 import threading
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Callable
 
 from harness import waiting
 from harness.waiting import Failure

@@ -1,7 +1,5 @@
 """Compares what was seen with what a scenario expects."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from typing import Any
@@ -40,7 +38,7 @@ def _member(name: str, wanted: Any, seen: Any) -> bool:
     if name == "json":
         try:
             return bool(_exact(seen) == _exact(wanted))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return False
     return isinstance(seen, dict) and matches(wanted, seen.get(name))
 

@@ -1,7 +1,5 @@
 """Many calls at once, from two clients. Every action returns at once."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from contextlib import suppress

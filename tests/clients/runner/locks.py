@@ -1,7 +1,5 @@
 """The further steps of scenarios for the wrapper ``lock``."""
 
-from __future__ import annotations
-
 import copy
 import time
 

@@ -1,7 +1,5 @@
 """A middleware as a wrapper: a call is an HTTP request, and its action is the handler."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import http.client

@@ -1,7 +1,5 @@
 """Plays one trial. Each ``do_`` method is a step that a scenario can take."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

@@ -1,7 +1,5 @@
 """The further steps of scenarios that have ``databases``."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """A cluster over two regions, in real time: the leader in eu, and a learner in us."""
 
-from __future__ import annotations
-
 import copy
 import json
 import os

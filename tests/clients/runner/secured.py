@@ -1,7 +1,5 @@
 """A secured node. It and its clients get their files as Kubernetes mounts a Secret."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

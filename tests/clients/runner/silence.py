@@ -1,7 +1,5 @@
 """The further steps of scenarios in which a node is silent or slow."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import socket

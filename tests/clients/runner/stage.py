@@ -1,7 +1,5 @@
 """The processes that all scenarios share."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

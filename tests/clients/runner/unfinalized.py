@@ -1,7 +1,5 @@
 """A node at cluster version 4, which has neither abandon nor semaphores. It runs in real time."""
 
-from __future__ import annotations
-
 from harness.nodes import Nodes
 from harness.waiting import START_UP, wait_for
 

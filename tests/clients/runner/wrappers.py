@@ -1,8 +1,6 @@
 """Gives every wrapper the same shape, so that one scenario serves them all: a call starts, its
 action waits at a gate, and the call has an outcome."""
 
-from __future__ import annotations
-
 import itertools
 from abc import ABC, abstractmethod
 from typing import ClassVar

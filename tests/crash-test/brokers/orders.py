@@ -3,8 +3,6 @@
 A consumer takes one message at a time, acknowledges it last, and exits after an error.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import closing

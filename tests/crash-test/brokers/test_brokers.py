@@ -1,7 +1,5 @@
 """Consumers without Tenure get true verdicts on RabbitMQ and on Kafka."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """A service in containers gets true verdicts with `--kill` and `--relay-host`."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Consumes the Redis stream `orders` in batches, without Tenure: batches.py HANDLER."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What the services share: a database, a payment provider, and background work."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -3,8 +3,6 @@
 Its lock is in the same Redis, and does not expire if LOCK_SECONDS is 0.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

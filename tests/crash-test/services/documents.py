@@ -1,7 +1,5 @@
 """Services without Tenure, on MongoDB: documents.py HANDLER."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from email.message import Message

@@ -1,7 +1,5 @@
 """Services without Tenure whose writes are easy to overlook: hidden.py HANDLER [careless]."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -3,8 +3,6 @@
 `jobs.py enqueue WORKER` runs the worker as a thread of the web process.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

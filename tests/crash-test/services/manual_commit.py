@@ -1,7 +1,5 @@
 """A service without Tenure, on MySQL. PyMySQL turns autocommit off, and sends no BEGIN."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Services without Tenure that call a provider, or refuse a retry: payments.py HANDLER [OPTION]."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

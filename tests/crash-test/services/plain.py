@@ -1,7 +1,5 @@
 """Services without Tenure, on PostgreSQL and Redis: plain.py HANDLER."""
 
-from __future__ import annotations
-
 import os
 import time
 from email.message import Message

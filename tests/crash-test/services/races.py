@@ -1,7 +1,5 @@
 """A Flask service without Tenure, for gunicorn: `races:app("HANDLER")`."""
 
-from __future__ import annotations
-
 import hashlib
 import threading
 import time

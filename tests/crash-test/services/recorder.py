@@ -1,7 +1,5 @@
 """Writes a request to the file that its path names, and refuses it."""
 
-from __future__ import annotations
-
 import json
 import os
 from http.server import BaseHTTPRequestHandler, HTTPServer

@@ -1,7 +1,5 @@
 """A Flask service with one route: shop.py HANDLER [poller]. Each handler takes an order."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -3,8 +3,6 @@
 By default, Celery acknowledges a message before its task runs.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

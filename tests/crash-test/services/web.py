@@ -1,7 +1,5 @@
 """A small server for handlers that choose their own responses. It does not import Tenure."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

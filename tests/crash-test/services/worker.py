@@ -1,7 +1,5 @@
 """Consumes the Redis stream `orders`: worker.py [acknowledge_first] [no_receipt] [poller]."""
 
-from __future__ import annotations
-
 import os
 import sys
 import traceback
@@ -43,7 +41,7 @@ def handle(message: str, order: str) -> None:
         acknowledge(message)
     try:
         client.consume("packing", order, lambda: pack(order), wait=1)
-    except (psycopg.Error, TenureError):
+    except psycopg.Error, TenureError:
         traceback.print_exc()
     else:
         acknowledge(message)

@@ -1,7 +1,5 @@
 """Services with Tenure that once got a wrong verdict: writes.py HANDLER [poller]."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -4,8 +4,6 @@ Each form of a request, such as a replay, has its own process. A round sends a f
 to each process, in random order. Each figure is the median over the rounds.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

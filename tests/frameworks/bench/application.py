@@ -1,7 +1,5 @@
 """Starts one application, and times its requests."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Builds each framework's application, with today's client or with that of a commit."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

@@ -4,8 +4,6 @@ A wake-up on another CPU can double the cost of a statement, and the scheduler's
 the applications and their caller share one CPU, and the nodes and the database get the others.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,6 @@
 """What a key may change with whole-request receipts. Each entry stands in the manual."""
 
-from __future__ import annotations
-
+import itertools
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -55,7 +54,7 @@ def _commits_after_bare_write(case: Case) -> bool:
         for step in walk(case.handler.steps)
         if step.op == "write" and step.name in case.unkeyed.rows
     ]
-    return any(one in bare and later not in bare for one, later in zip(committed, committed[1:]))
+    return any(one in bare and later not in bare for one, later in itertools.pairwise(committed))
 
 
 REFUSALS = (

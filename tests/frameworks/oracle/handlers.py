@@ -1,7 +1,5 @@
 """Generates handlers, as the steps that an application interprets."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Plays one handler, and names each rule that it breaks."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Starts one application with its database, sends it handlers, and observes their effects."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

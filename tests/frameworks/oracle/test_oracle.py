@@ -1,7 +1,5 @@
 """A key never changes what commits. README.md has the rules."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Callable, Iterable, Iterator

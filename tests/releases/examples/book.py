@@ -3,8 +3,6 @@
 That test has the stand-ins and assertions for each page, and uses no private module of the library.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

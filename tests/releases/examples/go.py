@@ -1,7 +1,5 @@
 """Runs the Go examples, which contain each block of docs/use/go.md, and compiles the programs."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator

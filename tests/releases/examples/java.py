@@ -1,7 +1,5 @@
 """Runs the blocks of docs/use/java.md and the example application, and compiles the rest."""
 
-from __future__ import annotations
-
 import json
 import re
 import tempfile

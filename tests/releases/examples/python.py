@@ -1,7 +1,5 @@
 """Runs the Python client's README, and type-checks all Python examples. book.py runs the guides."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import textwrap

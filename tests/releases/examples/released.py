@@ -1,7 +1,5 @@
 """The last release's pages, and what each language needs to check an example."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Compiles the Rust examples against today's crates, and runs those that have a `main`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks each command of the pages, and runs the procedures that need only one machine."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Runs the TypeScript client's README and its payment service, and type-checks all examples."""
 
-from __future__ import annotations
-
 import json
 import re
 import tempfile

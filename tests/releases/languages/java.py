@@ -1,7 +1,5 @@
 """Compiles Java programs, and the libraries of today or of a release."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 from pathlib import Path

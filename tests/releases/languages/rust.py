@@ -1,7 +1,5 @@
 """Compiles Rust programs with rustc, against the crates that cargo has built for this checkout."""
 
-from __future__ import annotations
-
 import json
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Builds the TypeScript package of today or of a release, and installs it for a program."""
 
-from __future__ import annotations
-
 import shutil
 from functools import cache
 from pathlib import Path

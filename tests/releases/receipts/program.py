@@ -5,12 +5,11 @@
 It uses only documented names, because it runs with the library of each release.
 """
 
-from __future__ import annotations
-
 import json
 import sys
+from collections.abc import Callable
 from decimal import Decimal
-from typing import Any, Callable
+from typing import Any
 
 from sqlalchemy import create_engine, text
 

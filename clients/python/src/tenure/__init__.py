@@ -65,8 +65,6 @@ The package has no dependencies, because the outcome of a call depends on whethe
 to a socket, and HTTP libraries do not report this.
 """
 
-from __future__ import annotations
-
 # The private modules of receipts import its adapter, so this package must begin to load first.
 from tenure import receipts as receipts
 from tenure._internal.lease.ending import Ending

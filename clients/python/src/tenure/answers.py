@@ -4,12 +4,9 @@ Fields that end in ``_ms`` are in milliseconds. Timestamps are in cluster time, 
 which stops while the whole cluster is down. Do not compare them with your own clock.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Union
 
 from tenure._internal.value.frozen import quick_init
 
@@ -370,12 +367,12 @@ class ClusterStatus:
     default."""
 
 
-AcquireOutcome = Union[Acquired, Replay, InProgress]
+AcquireOutcome = Acquired | Replay | InProgress
 """What ``acquire`` returns: a lease, the stored result of an earlier run, or the caller that holds
 the lease."""
-Record = Union[RecordInProgress, RecordComplete, Absent]
+Record = RecordInProgress | RecordComplete | Absent
 """What ``get`` returns: a record that is in progress or complete, or ``Absent``."""
-Waited = Union[Replay, Absent, LeaseExpired, TimedOut]
+Waited = Replay | Absent | LeaseExpired | TimedOut
 """What ``wait`` returns: the stored result, or the reason why the wait ended without one."""
-Answer = Union[Acquired, Replay, InProgress, Completed, Released, Abandoned, Extended]
+Answer = Acquired | Replay | InProgress | Completed | Released | Abandoned | Extended
 """The response to one command of a ``batch``."""

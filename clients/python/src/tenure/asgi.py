@@ -2,14 +2,12 @@
 request runs once, and its retries get the same response. See docs/use/middleware.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect
-from collections.abc import Awaitable, Coroutine, Iterator, MutableMapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, MutableMapping
 from functools import partial
-from typing import Any, Callable, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from tenure._internal.idempotency import frameworks
@@ -37,7 +35,6 @@ from tenure.tasks.lease import AsyncLease
 
 __all__ = ["ANONYMOUS", "Fallback", "Idempotency", "Options", "Reply"]
 
-T = TypeVar("T")
 
 Scope = MutableMapping[str, Any]
 """The ASGI connection scope: a request's method, path and headers. It is unrelated to a Tenure
@@ -296,7 +293,7 @@ class _Background:
         # An event loop has only weak references to its tasks.
         self._running: set[asyncio.Future[Any]] = set()
 
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.ensure_future(work)
         self._running.add(task)
         task.add_done_callback(self._end)

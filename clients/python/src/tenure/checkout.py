@@ -3,11 +3,9 @@
 In Django, use :mod:`tenure.django.checkout`.
 """
 
-from __future__ import annotations
-
 import functools
-from collections.abc import Awaitable, Mapping, Sequence
-from typing import Any, Callable, Protocol
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, Protocol
 
 from tenure import receipts
 from tenure._internal.checkout import blocking, names

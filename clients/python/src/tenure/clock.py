@@ -1,7 +1,5 @@
 """The clock on which leases are counted, and an estimate of cluster time."""
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -1,14 +1,13 @@
 """What all calls of a client share: the way to its cluster, the time there, and the limits."""
 
-from __future__ import annotations
-
 import functools
 import logging
 import os
 import socket
 import ssl
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Callable, Literal
+from typing import Any, Literal
 
 from tenure._internal.call.credential import Watched
 from tenure._internal.call.delivery import Limits

@@ -1,13 +1,12 @@
 """Encodes results as payloads, and decodes them."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
 import json
 import math
-from typing import Any, Callable, Literal, Protocol
+from collections.abc import Callable
+from typing import Any, Literal, Protocol
 
 from tenure._internal.value import models, typed
 from tenure._internal.value.annotations import return_annotation

@@ -1,23 +1,22 @@
 """Commands as values, for :meth:`tenure.Client.batch`. Durations are seconds or timedeltas."""
 
-from __future__ import annotations
-
 import base64
 import functools
 import math
 import os
 import uuid
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, Callable, Union
+from typing import Any
 
 from tenure._internal.value.frozen import quick_init
 from tenure.answers import Payload
 from tenure.errors import InvalidArgument
 
-Duration = Union[float, timedelta]
+Duration = float | timedelta
 """A length of time: a number of seconds, or a timedelta."""
-Key = Union[str, int, uuid.UUID]
+Key = str | int | uuid.UUID
 """The identifier that all duplicates of an action share. It is stored as a string of 1 to 255
 characters, so ``1`` and ``"1"`` are the same key."""
 
@@ -243,7 +242,7 @@ class Extend:
         )
 
 
-Command = Union[Acquire, Complete, Release, Abandon, Extend]
+Command = Acquire | Complete | Release | Abandon | Extend
 """Any command that ``Client.batch`` accepts."""
 
 

@@ -3,8 +3,6 @@
 A broker counts every error as a failure of the message. So this call waits where ``once`` fails.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 from collections.abc import Iterator
@@ -180,7 +178,7 @@ class Consumption(WaitingCall):
         while True:
             try:
                 return (yield from self._try())
-            except (FingerprintMismatch, InvalidArgument):
+            except FingerprintMismatch, InvalidArgument:
                 raise
             except TenureError as error:
                 self._cause = cause = error

@@ -1,8 +1,8 @@
 """A SQLAlchemy session for FastAPI handlers that run both with and without an idempotency key."""
 
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Iterator
-from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from typing import TYPE_CHECKING, Any
 
 from fastapi import Depends, Request
 from sqlalchemy.orm import Session
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
 
 __all__ = ["async_session_dependency", "session_dependency"]
 
-AnySession = TypeVar("AnySession", bound=Session)
-AnyAsyncSession = TypeVar("AnyAsyncSession", bound="AsyncSession")
 
 # Before FastAPI 0.118, a dependency ended before the response anyway.
 _BEFORE_RESPONSE: dict[str, Any] = (
@@ -29,7 +27,7 @@ _BEFORE_RESPONSE: dict[str, Any] = (
 )
 
 
-def session_dependency(
+def session_dependency[AnySession: Session](
     sessions: Callable[[], AnySession], *, commit_on_return: bool = True
 ) -> Callable[..., Awaitable[AnySession]]:
     """Returns a FastAPI dependency that provides a synchronous SQLAlchemy session. For a request
@@ -90,7 +88,7 @@ def session_dependency(
     return get_session
 
 
-def async_session_dependency(
+def async_session_dependency[AnyAsyncSession: AsyncSession](
     sessions: Callable[[], AnyAsyncSession], *, commit_on_return: bool = True
 ) -> Callable[..., Awaitable[AnyAsyncSession]]:
     """Returns a FastAPI dependency that provides a SQLAlchemy ``AsyncSession``, for ``async def``
@@ -156,8 +154,8 @@ def _note_failure(error: BaseException) -> None:
         running.has_session_failed = True
 
 
-def _session_of(
-    request: Request, sessions: Callable[[], AnySession], adapter: Optional[InThread]
+def _session_of[AnySession: Session](
+    request: Request, sessions: Callable[[], AnySession], adapter: InThread | None
 ) -> AnySession:
     if adapter is not None and adapter.source is sessions:
         own: AnySession = request.state.transaction

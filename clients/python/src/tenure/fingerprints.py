@@ -1,7 +1,5 @@
 """Hashes of requests and of keys. Records and providers store them, so they must never change."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

@@ -1,13 +1,11 @@
 """``Idempotency-Key`` inside a Flask application, so that the principal can be ``current_user``."""
 
-from __future__ import annotations
-
 import contextlib
 import io
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import chain
-from typing import Any, Callable
+from typing import Any
 
 import flask
 from werkzeug.exceptions import HTTPException

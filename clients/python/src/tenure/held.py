@@ -1,16 +1,14 @@
 """What an action sees of the record that it holds. Threads and asyncio share it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
 from contextvars import ContextVar
-from typing import Any, Callable
+from typing import Any
 
-from tenure._internal.call.steps import Call, T
+from tenure._internal.call.steps import Call
 from tenure._internal.lease import blocks, joining
 from tenure._internal.lease.deadline import Flag, LeaseDeadline
 from tenure._internal.lease.ending import Cause
@@ -128,7 +126,7 @@ class Held:
         prevent that. Does nothing while the client is storing a result in the background."""
         self._holding.stop()
 
-    def transaction(
+    def transaction[T](
         self,
         db: Any,
         body: Callable[[Any], T],
@@ -178,7 +176,7 @@ class Held:
         with receipt.blocking_on_failure():
             return drivers.run(db, work)
 
-    async def atransaction(
+    async def atransaction[T](
         self,
         db: Any,
         body: Callable[[Any], Awaitable[T]],

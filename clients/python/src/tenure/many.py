@@ -1,10 +1,8 @@
 """Runs an action once for each of many items, without I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Optional, TypeVar, Union, overload
+from typing import Any, TypeVar, overload
 
 from tenure import clock
 from tenure._internal.call import unpatched
@@ -71,7 +69,7 @@ class Failed:
 
 
 @dataclass(frozen=True)
-class Unrecorded(Ran[T], Failed):
+class Unrecorded[T](Ran[T], Failed):
     """The outcome of an item of ``once_many`` whose action ran and returned ``value``, but whose
     result may not be stored. ``error`` is the :class:`NotRecorded` that says why. This class
     derives from both :class:`Ran` and :class:`Failed`, so test for ``Ran`` before you dead-letter
@@ -79,9 +77,9 @@ class Unrecorded(Ran[T], Failed):
     be encoded."""
 
 
-Results = Optional[Sequence[T]]
+Results = Sequence[T] | None
 """What one action for several items returns."""
-ItemOutcome = Union[Ran[T], Replayed[T], NotKept, Busy, Failed]
+ItemOutcome = Ran[T] | Replayed[T] | NotKept | Busy | Failed
 
 
 def _not_started() -> Busy:
@@ -97,7 +95,7 @@ def _is_done(outcome: ItemOutcome[Any]) -> bool:
     return not isinstance(outcome, (Busy, Failed))
 
 
-class Outcomes(Sequence[ItemOutcome[T]], Generic[T]):
+class Outcomes[T](Sequence[ItemOutcome[T]]):
     """What ``once_many`` returns: a sequence with one outcome for each item, in the order of the
     items. ``committable`` is the number of leading items that are done: a queue consumer may commit
     its offset past those items."""

@@ -1,13 +1,11 @@
 """Runs an action once, without I/O: the options of a call, its steps, and its outcome."""
 
-from __future__ import annotations
-
-import dis
 import inspect
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, Callable, Generic, Optional, TypeVar, Union
+from typing import Any, TypeVar
 
 from tenure import clock
 from tenure._internal.call.delivery import Limits
@@ -46,7 +44,7 @@ another call of this process acquires the record. The answer may be for both."""
 
 @quick_init
 @dataclass(frozen=True)
-class Ran(Generic[T]):
+class Ran[T]:
     """The outcome of ``once``, or of an item of ``once_many``, if this call ran the action.
     ``value`` is what the action returned."""
 
@@ -55,7 +53,7 @@ class Ran(Generic[T]):
 
 @quick_init
 @dataclass(frozen=True)
-class Replayed(Generic[T]):
+class Replayed[T]:
     """The outcome of ``once``, or of an item of ``once_many``, if the record was already complete,
     so the action did not run again. In ``once_many``, an earlier item with the same key may have
     completed it. ``value`` is the stored result, decoded."""
@@ -63,7 +61,7 @@ class Replayed(Generic[T]):
     value: T
 
 
-Outcome = Union[Ran[T], Replayed[T]]
+Outcome = Ran[T] | Replayed[T]
 """What ``once`` returns: ``Ran`` if this call ran the action, and otherwise ``Replayed``. Both have
 the result as ``value``."""
 
@@ -108,13 +106,7 @@ def refuse_unstarted(value: object) -> None:
 def _is_unstarted(value: Any) -> bool:
     if isinstance(value, GeneratorType):
         return inspect.getgeneratorstate(value) == inspect.GEN_CREATED
-    if hasattr(value, "ag_suspended"):
-        return value.ag_frame is not None and not (value.ag_suspended or value.ag_running)
-    # Before Python 3.12, only its place in its code tells.
-    last = None if value.ag_frame is None else value.ag_frame.f_lasti
-    return last is not None and (
-        last < 0 or dis.opname[value.ag_code.co_code[last]] == "RETURN_GENERATOR"
-    )
+    return inspect.getasyncgenstate(value) == inspect.AGEN_CREATED
 
 
 def why(error: BaseException, holding: Holding) -> Cause:
@@ -238,7 +230,7 @@ class Result:
         return NotRecorded(str(error), value=self.value, token=token, can_commit=error.can_commit)
 
 
-Name = tuple[str, str, Optional[str]]
+Name = tuple[str, str, str | None]
 
 
 class Run:
@@ -332,7 +324,7 @@ class Run:
             call = as_attempt(own, call, hides_attempt=options.hides_attempt)
         return self._waiting(call) if options.limits.wait else call
 
-    def _waiting(self, call: Call[T]) -> Call[T]:
+    def _waiting[T](self, call: Call[T]) -> Call[T]:
         try:
             return (yield from call)
         finally:

@@ -11,9 +11,9 @@ import logging
 import sys
 import time
 import weakref
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextvars import ContextVar, Token
-from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from opentelemetry import context, metrics, propagate, trace
 
@@ -29,7 +29,6 @@ __all__ = ["instrument"]
 
 log = logging.getLogger("tenure")
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 _BUCKETS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300)
 _FAULTS = {"failed", "lost", "not_recorded", "refused", "store_unreachable"}
@@ -76,7 +75,7 @@ def _warn_once(kind: str) -> None:
     log.warning("OpenTelemetry raised %s, so spans or metrics are missing", kind)
 
 
-def _harmless(function: F) -> F:
+def _harmless[F: Callable[..., Any]](function: F) -> F:
     """Keeps the errors of a tracer or meter from the call."""
 
     @functools.wraps(function)

@@ -20,8 +20,6 @@ Several functions may share one layer, nested or in threads. A forked child does
 invocations of its parent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import math

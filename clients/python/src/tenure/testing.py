@@ -18,8 +18,6 @@ or the package ``tenure-server``. Only its time moves: the clocks of its clients
 time limits of requests.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -31,7 +29,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Sequence
 from datetime import timedelta
-from typing import Any, TypeVar, Union
+from typing import Any
 from unittest import mock
 
 from tenure import AsyncClient, Client
@@ -41,10 +39,9 @@ from tenure.clock import ClusterClock
 
 __all__ = ["Cluster", "ClusterTestCase"]
 
-Seconds = Union[float, timedelta]
+Seconds = float | timedelta
 """A duration: in seconds, or as a timedelta."""
 
-AnyClient = TypeVar("AnyClient", Client, AsyncClient)
 
 ANSWER = 60.0
 """How many seconds a call to the cluster may take. Elections fit."""
@@ -139,7 +136,7 @@ class Cluster:
         settings = {"ca": "", "credential": "", **settings}
         return Client(self.endpoints, **settings)
 
-    def attach(self, client: AnyClient) -> AnyClient:
+    def attach[AnyClient: (Client, AsyncClient)](self, client: AnyClient) -> AnyClient:
         """Redirects an existing client, such as your application's module-level client, to this
         test cluster until the cluster's ``with`` block ends. Returns the same client."""
         self._redirect(client._keeper)

@@ -2,15 +2,13 @@
 its retries get the same response. See docs/use/middleware.md.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import weakref
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from http.client import responses
-from typing import Any, Callable
+from typing import Any
 from urllib.parse import quote
 
 from tenure._internal.idempotency import frameworks
@@ -148,7 +146,7 @@ class Idempotency:
             most = self._gate.options.request_limit + 1 if has_end else length
             while len(body) < most and (part := environ["wsgi.input"].read(most - len(body))):
                 body += part
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise Problem("body_broken") from None
         if not 0 <= length <= len(body):
             raise Problem("body_broken")

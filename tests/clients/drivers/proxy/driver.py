@@ -1,7 +1,5 @@
 """`tenure proxy` as a middleware. This process is its upstream and its authentication service."""
 
-from __future__ import annotations
-
 import gzip
 import itertools
 import json
@@ -10,9 +8,10 @@ import subprocess
 import sys
 import threading
 from base64 import b64decode, b64encode
+from collections.abc import Callable
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any, Callable, ClassVar
+from typing import Any, ClassVar
 
 Line = dict[str, Any]
 FLAGS = {

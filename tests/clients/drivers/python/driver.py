@@ -1,7 +1,5 @@
 """The driver of the Python client: ``driver.py threads|asyncio|gevent``. See ../../README.md."""
 
-from __future__ import annotations
-
 import os
 import sys
 

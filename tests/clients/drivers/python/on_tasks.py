@@ -1,14 +1,13 @@
 """Performs steps with ``tenure.AsyncClient``, each in a task."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
 import json
 import os
 import sys
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 import protocol
 import sql

@@ -1,15 +1,14 @@
 """Performs steps with ``tenure.Client``, each in a thread or a greenlet."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json
 import os
 import queue
 import threading
+from collections.abc import Callable
 from types import SimpleNamespace
-from typing import Any, Callable
+from typing import Any
 
 import protocol
 import sql

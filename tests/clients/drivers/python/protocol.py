@@ -1,7 +1,5 @@
 """What the drivers for threads and asyncio share: arguments from steps, and reports."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import dataclasses
@@ -10,14 +8,15 @@ import json
 import os
 import sys
 import threading
-from typing import Any, Callable, Union
+from collections.abc import Callable
+from typing import Any
 
 from values import KEYS, TYPES, Type
 
 import tenure
 
 Fields = dict[str, Any]
-Leases = tuple[Union[tenure.Held, tenure.Lock, tenure.AsyncLock], ...]
+Leases = tuple[tenure.Held | tenure.Lock | tenure.AsyncLock, ...]
 
 GATES = itertools.count(1)
 _WRITING = threading.Lock()

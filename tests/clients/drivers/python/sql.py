@@ -1,7 +1,5 @@
 """Connections through each library that receipts support. A library is loaded at its first use."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Iterator
 from typing import Any

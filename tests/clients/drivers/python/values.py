@@ -1,15 +1,13 @@
 """The values of the protocol, as a program has them."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import io
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from decimal import Decimal
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 from uuid import UUID
 
 import pydantic

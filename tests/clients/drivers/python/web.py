@@ -1,7 +1,5 @@
 """The application of the step ``serve``, on each framework."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib
@@ -12,8 +10,8 @@ import logging
 import socket
 import tempfile
 import threading
-from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator
-from typing import IO, Any, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from typing import IO, Any
 
 import protocol
 from protocol import Fields

@@ -1,7 +1,5 @@
 """A WSGI application that takes orders, and a worker that mails them: see HANDLER and WORKER."""
 
-from __future__ import annotations
-
 import functools
 import os
 import time

@@ -1,7 +1,5 @@
 """The oracle's Django application, with or without ATOMIC_REQUESTS."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The oracle's Flask application. With receipts, all steps are the body of one receipt."""
 
-from __future__ import annotations
-
 from flask import Flask, request
 from oracle_sessions import URL, InSession
 from oracle_steps import HAS_RECEIPTS, Handled, Handler, client

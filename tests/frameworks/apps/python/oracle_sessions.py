@@ -1,7 +1,5 @@
 """Runs the oracle's steps in a SQLAlchemy session."""
 
-from __future__ import annotations
-
 import os
 import uuid
 from collections.abc import Iterator

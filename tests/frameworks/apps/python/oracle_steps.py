@@ -1,7 +1,5 @@
 """What the oracle's Python applications share. ../../oracle/README.md describes the steps."""
 
-from __future__ import annotations
-
 import json
 import os
 import uuid

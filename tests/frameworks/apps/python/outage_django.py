@@ -1,7 +1,5 @@
 """The Django application of test_outage.py."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import time

@@ -1,7 +1,5 @@
 """The Django application: ``guarded`` with the middleware, and ``plain`` for the proxy."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

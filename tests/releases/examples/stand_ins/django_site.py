@@ -1,7 +1,5 @@
 """Serves a view with the Django settings in a file, and sends one request twice."""
 
-from __future__ import annotations
-
 import runpy
 import sys
 import uuid

@@ -1,7 +1,5 @@
 """Serves the Flask route in a file, and sends one request twice."""
 
-from __future__ import annotations
-
 import runpy
 import sys
 

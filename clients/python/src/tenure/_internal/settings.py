@@ -1,11 +1,9 @@
 """The arguments of a client: its cluster's addresses, its identity, and its timeouts."""
 
-from __future__ import annotations
-
 import os
 import ssl
-from collections.abc import Sequence
-from typing import Any, Callable, TypedDict, Union
+from collections.abc import Callable, Sequence
+from typing import Any, TypedDict
 
 from tenure._internal.call import inputs
 from tenure._internal.call.credential import find_credential, trust
@@ -30,10 +28,10 @@ from tenure.commands import Duration, Key, seconds
 from tenure.errors import InvalidArgument
 from tenure.once import Options
 
-Text = Union[str, Callable[..., str]]
+Text = str | Callable[..., str]
 """A text, or a function that makes it from the arguments of a decorated function."""
 
-Keyed = Union[Key, Callable[..., Key]]
+Keyed = Key | Callable[..., Key]
 """A key, or such a function for it."""
 
 

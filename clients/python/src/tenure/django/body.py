@@ -1,11 +1,9 @@
 """Reads a request's body for its fingerprint, and leaves it for the view."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json
-from typing import Any
+from typing import Any, cast
 
 from django.core.exceptions import RequestDataTooBig
 
@@ -31,7 +29,6 @@ def read_body(request: Any, guard: RequestGuard) -> bytes:
 
 
 def _read(request: Any, limit: int) -> bytes:
-    body: bytes
     try:
         body = request.body
     except RequestDataTooBig:
@@ -39,7 +36,7 @@ def _read(request: Any, limit: int) -> bytes:
             raise
         # DATA_UPLOAD_MAX_MEMORY_SIZE does not count files, so the view's own reads decide.
         stream = request._stream
-        # Before Python 3.11, the temporary file of an ASGI request lacks this method.
+        # A middleware's own stream may lack this method.
         is_seekable = hasattr(stream, "seekable") and stream.seekable()
         if is_seekable:
             stream.seek(0)
@@ -48,7 +45,7 @@ def _read(request: Any, limit: int) -> bytes:
             stream.seek(0)
         else:
             request._stream = io.BytesIO(body)
-    return body
+    return cast("bytes", body)
 
 
 def _describe_form(request: Any) -> bytes:

@@ -1,13 +1,11 @@
 """Adds a payment to an existing Django view that places an order."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal, InvalidOperation
-from typing import Any, Callable, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from django.conf import settings
 from django.core import exceptions
@@ -27,7 +25,6 @@ from tenure.threads.client import Client
 
 __all__ = ["Checkout", "Payment"]
 
-View = TypeVar("View", bound=Callable[..., Any])
 
 _REFUSALS = (
     Http404,
@@ -97,7 +94,7 @@ class Checkout:
         names.claim(name, quote, order, provider.charge)
         _checkouts[name] = self
 
-    def __call__(self, view: View) -> View:
+    def __call__[View: Callable[..., Any]](self, view: View) -> View:
         """Returns the view with the payment. For a class, that is a subclass, so its checks of
         authentication and permissions precede the charge. On a function, put such decorators above
         this one."""

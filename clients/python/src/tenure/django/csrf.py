@@ -4,8 +4,6 @@ Django has no reliable public hook for this. The logger ``django.security.csrf``
 ``CSRF_FAILURE_VIEW`` belongs to the application, and Django REST Framework (DRF) uses neither.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 

@@ -1,13 +1,11 @@
 """Deduplicates Django requests by their ``Idempotency-Key``: the view runs in a transaction, and
 its response commits in that transaction as the receipt. It works under WSGI and ASGI."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import itertools
-from collections.abc import Iterator
-from typing import Any, Callable
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from asgiref.sync import SyncToAsync
 from django.conf import settings

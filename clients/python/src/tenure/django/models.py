@@ -5,7 +5,7 @@ from django.db import models
 
 class Receipt(models.Model):
     """A row of ``tenure_receipts``: the result of an action or request, committed with its writes.
-    The table's real primary key is (scope, key, step), which Django 4.2 cannot declare."""
+    The table's real primary key is (scope, key, step), which the model does not declare."""
 
     scope = models.TextField()
     key = models.TextField()

@@ -1,9 +1,7 @@
 """Runs a view that ``receipt_exclude`` has exempted from the whole-request receipt."""
 
-from __future__ import annotations
-
-from collections.abc import Iterable
-from typing import Any, Callable
+from collections.abc import Callable, Iterable
+from typing import Any
 
 from tenure import wsgi
 from tenure._internal.idempotency.request_guard import NOT_RECORDED, RequestGuard

@@ -1,18 +1,17 @@
 """Functions for the middleware's ``principal`` setting, which return the ID of a request's user."""
 
-from __future__ import annotations
-
 import copy
 import functools
 import json
-from typing import Any, Callable, Union
+from collections.abc import Callable
+from typing import Any
 
 from django.urls import Resolver404, resolve
 
 from tenure.commands import Key, key_text
 from tenure.errors import InvalidArgument
 
-Tenant = Union[Key, Callable[[Any], Union[Key, None]], None]
+Tenant = Key | Callable[[Any], Key | None] | None
 """A tenant's name or ID, or a function that returns it for an authenticated request."""
 
 _BODY_STATE = ("_post", "_files", "_stream", "_read_started")

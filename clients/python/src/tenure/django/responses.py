@@ -1,7 +1,5 @@
 """Reports how Django has made a response: by its CSRF check, or from an exception."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from typing import Any

@@ -4,14 +4,11 @@ Scopes, fingerprints, stored responses and error responses match those of the Ru
 ``tenure-idempotency``, so services in both languages can serve the same keys.
 """
 
-from __future__ import annotations
-
 import enum
 import hashlib
 import json
 import uuid
 from collections.abc import Mapping
-from typing import Union
 
 from tenure.answers import Payload
 from tenure.commands import key_text
@@ -43,7 +40,7 @@ ANONYMOUS = Anonymous.ANONYMOUS
 """What a principal function returns for a request that it knows to be anonymous, although the
 request may have an ``Authorization`` header. With ``allow_anonymous``, such a request passes."""
 
-Principal = Union[str, int, uuid.UUID, Anonymous, None]
+Principal = str | int | uuid.UUID | Anonymous | None
 """The ID of the authenticated user or tenant that sent a request. Each principal has its own
 idempotency keys. None and the empty string mean that no principal was found."""
 

@@ -1,10 +1,8 @@
 """The options of a middleware."""
 
-from __future__ import annotations
-
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import Any, Callable
+from typing import Any
 
 from tenure._internal.call.operations import PAYLOAD_BYTES
 from tenure._internal.lease.ending import Ending

@@ -6,8 +6,6 @@ is the reason why a response was not stored. The last line of ``fields`` may be 
 host name of the request. The proxy also writes ``tenure-path``. Neither is part of the response.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from dataclasses import dataclass

@@ -6,11 +6,9 @@ without a lease. This module also creates and cleans up the table, and has the i
 database libraries.
 """
 
-from __future__ import annotations
-
 import importlib
-from collections.abc import Awaitable
-from typing import Any, Callable
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 from tenure._internal.receipts import contract, drivers, protocol
 from tenure._internal.receipts.dialects import dialect_of
@@ -19,7 +17,7 @@ from tenure._internal.receipts.request import keep_writes
 from tenure.codec import Codec, Json
 from tenure.commands import Duration, Key, action_key, seconds
 from tenure.errors import InvalidArgument
-from tenure.receipts.adapter import Adapter, AsyncAdapter, CommitHook, Rows, T
+from tenure.receipts.adapter import Adapter, AsyncAdapter, CommitHook, Rows
 
 __all__ = [
     "Adapter",
@@ -38,7 +36,7 @@ __all__ = [
 ]
 
 
-def transaction(
+def transaction[T](
     db: Any,
     scope: str,
     key: Key,
@@ -82,7 +80,7 @@ def transaction(
     return drivers.run(db, work)
 
 
-async def atransaction(
+async def atransaction[T](
     db: Any,
     scope: str,
     key: Key,

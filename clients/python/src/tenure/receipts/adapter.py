@@ -1,17 +1,13 @@
 """The interface between receipts and a database library. The library owns the transaction."""
 
-from __future__ import annotations
-
 import inspect
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Sequence
-from typing import Any, Callable, TypeVar, Union
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
 
 from tenure._internal.receipts.open_transaction import OpenTransaction
 
-T = TypeVar("T")
-
-Rows = Union[Sequence[Any], int]
+Rows = Sequence[Any] | int
 """What an adapter's ``query`` returns: the result rows, as sequences or mappings. For a statement
 without a result set, return ``[]``, or the number of affected rows, which saves two statements on
 MySQL."""
@@ -82,7 +78,7 @@ class Adapter(_Common, ABC):
     ``db``. Test it with :func:`tenure.receipts.check_adapter`."""
 
     @abstractmethod
-    def transaction(self, fn: Callable[[Any], T]) -> T:
+    def transaction[T](self, fn: Callable[[Any], T]) -> T:
         """Calls ``fn(tx)`` exactly once in a new database transaction, and returns its result.
         Commit if ``fn`` returns. If it raises, roll back and raise the exception again. ``tx`` is
         your library's transaction object or cursor, which Tenure passes to :meth:`query` and to the
@@ -128,7 +124,7 @@ class AsyncAdapter(_Common, ABC):
     a transaction that the application has opened."""
 
     @abstractmethod
-    async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
+    async def transaction[T](self, fn: Callable[[Any], Awaitable[T]]) -> T:
         """Awaits ``fn(tx)`` exactly once in a new database transaction, and returns its result.
         Commit if ``fn`` returns. If it raises, roll back and raise the exception again. ``tx`` is
         your library's transaction object, which Tenure passes to :meth:`query` and to the

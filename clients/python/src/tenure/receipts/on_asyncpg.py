@@ -1,10 +1,8 @@
 """Receipts through asyncpg."""
 
-from __future__ import annotations
-
 import inspect
-from collections.abc import Awaitable, Sequence
-from typing import Any, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
 
 from asyncpg.pool import PoolConnectionProxy
 from asyncpg.prepared_stmt import PreparedStatement
@@ -13,7 +11,7 @@ from tenure._internal.receipts.database import already_in_transaction
 from tenure._internal.receipts.lifetime import Lifetime
 from tenure._internal.receipts.open_transaction import OpenTransaction
 from tenure._internal.receipts.statements import WRITE, parse
-from tenure.receipts.adapter import AsyncAdapter, Rows, T
+from tenure.receipts.adapter import AsyncAdapter, Rows
 
 
 class Asyncpg(AsyncAdapter):
@@ -27,7 +25,7 @@ class Asyncpg(AsyncAdapter):
     def _follow(self, tx: Any) -> OpenTransaction:
         return self._seen
 
-    async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
+    async def transaction[T](self, fn: Callable[[Any], Awaitable[T]]) -> T:
         if self._connection.is_in_transaction():
             raise already_in_transaction()
         self._lifetime = Lifetime()

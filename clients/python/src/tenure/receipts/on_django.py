@@ -1,10 +1,8 @@
 """Receipts through Django."""
 
-from __future__ import annotations
-
 import contextlib
-from collections.abc import Sequence
-from typing import Any, Callable
+from collections.abc import Callable, Sequence
+from typing import Any
 
 import django
 from django.conf import settings
@@ -18,7 +16,7 @@ from tenure._internal.receipts.database import (
 from tenure._internal.receipts.django_transactions import is_open, transaction_of
 from tenure._internal.receipts.open_transaction import Block, OpenTransaction
 from tenure._internal.receipts.statements import is_write
-from tenure.receipts.adapter import Adapter, CommitHook, Rows, T
+from tenure.receipts.adapter import Adapter, CommitHook, Rows
 
 _IN_RECEIPT = "_tenure_in_receipt"
 
@@ -32,7 +30,7 @@ class Django(Adapter):
         if not (connection.commit_on_exit if is_atomic else connection.get_autocommit()):
             raise already_in_transaction()
 
-    def transaction(self, fn: Callable[[Any], T]) -> T:
+    def transaction[T](self, fn: Callable[[Any], T]) -> T:
         state = vars(self._connection)
         outer, state[_IN_RECEIPT] = state.get(_IN_RECEIPT), True
         try:

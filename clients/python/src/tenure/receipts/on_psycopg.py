@@ -1,11 +1,9 @@
 """Receipts through psycopg 3."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
-from collections.abc import AsyncIterator, Awaitable, Sequence
-from typing import Any, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import Any
 
 import psycopg
 from psycopg.pq import TransactionStatus
@@ -15,7 +13,7 @@ from tenure._internal.receipts.database import already_in_transaction
 from tenure._internal.receipts.lifetime import Lifetime, unawaited_failure
 from tenure._internal.receipts.open_transaction import OpenTransaction
 from tenure._internal.receipts.statements import parse
-from tenure.receipts.adapter import Adapter, AsyncAdapter, Rows, T
+from tenure.receipts.adapter import Adapter, AsyncAdapter, Rows
 
 
 def _require_idle(connection: psycopg.BaseConnection[Any]) -> None:
@@ -31,7 +29,7 @@ class Psycopg(Adapter):
         _require_idle(connection)
         self._connection = connection
 
-    def transaction(self, fn: Callable[[Any], T]) -> T:
+    def transaction[T](self, fn: Callable[[Any], T]) -> T:
         with self._connection.transaction() as transaction:
             # Another thread may have begun since the check.
             if transaction.savepoint_name:
@@ -56,7 +54,7 @@ class AsyncPsycopg(AsyncAdapter):
     def _follow(self, tx: Any) -> OpenTransaction:
         return self._seen
 
-    async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
+    async def transaction[T](self, fn: Callable[[Any], Awaitable[T]]) -> T:
         connection = self._connection
         _require_idle(connection)
         self._lifetime = Lifetime()

@@ -1,11 +1,9 @@
 """Receipts through SQLAlchemy 2. Its asyncio objects run this blocking code in a greenlet."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-from collections.abc import Coroutine, Iterator, Sequence
-from typing import Any, Callable
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from typing import Any
 
 from sqlalchemy import event, text
 from sqlalchemy.exc import StatementError, UnboundExecutionError
@@ -37,11 +35,11 @@ from tenure._internal.receipts.sqlalchemy_transactions import (
     transaction_of,
 )
 from tenure.errors import InvalidArgument, ReceiptError
-from tenure.receipts.adapter import Adapter, CommitHook, Rows, T
+from tenure.receipts.adapter import Adapter, CommitHook, Rows
 from tenure.receipts.sqlalchemy_2 import Connection, Engine
 
 
-def run(
+def run[T](
     db: Any,
     work: Callable[[Database], Coroutine[Any, Any, T]],
     facade: object = None,
@@ -107,7 +105,7 @@ class _SQLAlchemy(Adapter):
                 _guard(tx, "_bulk_save_mappings", lifetime)
         return await_only(lifetime.run(body, self._facade))
 
-    def _call(self, fn: Callable[[Any], T], tx: Any) -> T:
+    def _call[T](self, fn: Callable[[Any], T], tx: Any) -> T:
         value = fn(tx)
         if self._lifetime is not None:
             self._lifetime.check()
@@ -147,7 +145,7 @@ class SQLAlchemyConnection(_SQLAlchemy):
         self._begin = connection.begin_nested if is_nested else connection.begin
         self.dialect = connection.dialect.name
 
-    def transaction(self, fn: Callable[[Any], T]) -> T:
+    def transaction[T](self, fn: Callable[[Any], T]) -> T:
         with self._begin():
             ensure_transaction(self._connection)
             return self._call(fn, self._connection)
@@ -184,7 +182,7 @@ class SQLAlchemySession(_SQLAlchemy):
             session.info[_Events] = _Events(session)
         self._events: _Events = session.info[_Events]
 
-    def transaction(self, fn: Callable[[Any], T]) -> T:
+    def transaction[T](self, fn: Callable[[Any], T]) -> T:
         if self._session.in_transaction():
             ensure_transaction(self._session.connection())
             return self._in_savepoint(fn)
@@ -192,7 +190,7 @@ class SQLAlchemySession(_SQLAlchemy):
             ensure_transaction(self._session.connection())
             return self._call(fn, self._session)
 
-    def _in_savepoint(self, fn: Callable[[Any], T]) -> T:
+    def _in_savepoint[T](self, fn: Callable[[Any], T]) -> T:
         session = self._session
         try:
             with session.begin_nested():

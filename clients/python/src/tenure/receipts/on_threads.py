@@ -4,15 +4,13 @@ The transaction belongs to a connection. Sessions join it on savepoints, so a ha
 and ``rollback`` work as usual, and nothing is durable before the receipt is.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
 import functools
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Callable
+from typing import Any
 
 from sqlalchemy import event
 from sqlalchemy.orm import Session
@@ -26,7 +24,7 @@ from tenure._internal.receipts.statements import is_write
 from tenure._internal.receipts.uncommitted import Uncommitted
 from tenure.errors import ReceiptError
 from tenure.receipts import on_sqlalchemy
-from tenure.receipts.adapter import AsyncAdapter, Rows, T, awaited
+from tenure.receipts.adapter import AsyncAdapter, Rows, awaited
 from tenure.receipts.sqlalchemy_2 import Connection, Engine
 
 
@@ -60,7 +58,7 @@ class InThread(AsyncAdapter):
     def escape(self, name: str) -> str:
         return name.replace(":", "\\:")
 
-    async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
+    async def transaction[T](self, fn: Callable[[Any], Awaitable[T]]) -> T:
         # In a shared executor, commits could queue behind threads that wait for their locks.
         self._thread = ThreadPoolExecutor(1, "tenure-receipt")
         self._opened = contextlib.ExitStack()
@@ -74,7 +72,7 @@ class InThread(AsyncAdapter):
             await asyncio.shield(closed)
         return value
 
-    def _call(self, fn: Callable[..., T], *args: Any) -> asyncio.Future[T]:
+    def _call[T](self, fn: Callable[..., T], *args: Any) -> asyncio.Future[T]:
         run = functools.partial(contextvars.copy_context().run, fn, *args)
         return asyncio.get_running_loop().run_in_executor(self._thread, run)
 

@@ -1,7 +1,5 @@
 """The table of receipts as SQLAlchemy sees it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from sqlalchemy import Column, DateTime, Index, LargeBinary, MetaData, Table, Text

@@ -3,15 +3,13 @@
 The client for threads is made from this file: see ``tests/test_twin.py``.
 """
 
-from __future__ import annotations
-
 import builtins
 import functools
 import math
-from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from tenure._internal.call import operations
 from tenure._internal.lease import obstacles
@@ -69,14 +67,6 @@ from tenure.once import Name, Options, Outcome, Ran, Replayed, Run, refuse_unsta
 from tenure.tasks import Connections
 from tenure.tasks.lease import AsyncLease, Entering, act
 from tenure.tasks.lock import AsyncLock, locked
-
-if TYPE_CHECKING:
-    from typing_extensions import ParamSpec
-
-    P = ParamSpec("P")
-
-T = TypeVar("T")
-Item = TypeVar("Item")
 
 
 class AsyncClient(Settings):
@@ -471,7 +461,7 @@ class AsyncClient(Settings):
             yield await self._connections().drive(watch.next())
 
     @overload
-    def once(
+    def once[T](
         self,
         scope: str,
         key: Key,
@@ -493,7 +483,7 @@ class AsyncClient(Settings):
     ) -> Awaitable[Outcome[T]]: ...
 
     @overload
-    def once(
+    def once[**P, T](
         self,
         scope: str,
         key: Keyed,
@@ -728,7 +718,7 @@ class AsyncClient(Settings):
                     call.end_run()
 
     @overload
-    async def once_many(
+    async def once_many[Item, T](
         self,
         scope: str,
         items: Iterable[Item],
@@ -748,7 +738,7 @@ class AsyncClient(Settings):
     ) -> Outcomes[T]: ...
 
     @overload
-    async def once_many(
+    async def once_many[Item, T](
         self,
         scope: str,
         items: Iterable[Item],

@@ -1,16 +1,14 @@
 """A lease that is held while an ``async with`` block runs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect
 import math
-from collections.abc import Awaitable, Coroutine, Generator
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Callable, Literal, cast
+from typing import TYPE_CHECKING, Any, Literal, cast
 
-from tenure._internal.call.steps import Call, T
+from tenure._internal.call.steps import Call
 from tenure._internal.call.task_connections import Connections
 from tenure._internal.lease import blocks
 from tenure._internal.lease.action import Action
@@ -29,7 +27,7 @@ class AsyncLost(asyncio.Event):
     to complete, release or abandon the record."""
 
     def __init__(self, lease: LeaseDeadline) -> None:
-        # Python 3.9 looks for an event loop here, and the action may ask from another thread.
+        # The base class's waiters belong to one loop, and ``set`` is called from any thread.
         self._value, self._lease = False, lease
         self._waiting: set[asyncio.Future[None]] = set()
 
@@ -67,13 +65,12 @@ class CancelOnLoss:
     def __init__(self, lease: LeaseDeadline) -> None:
         task = asyncio.current_task()
         assert task is not None
-        self._task: Any = task
+        self._task = task
         self._lease = lease
         self._lost: LeaseLost | None = None
 
     def __enter__(self) -> None:
-        # Before Python 3.11, a task does not count its cancellations.
-        self._earlier = getattr(self._task, "cancelling", int)()
+        self._earlier = self._task.cancelling()
         self._watch()
 
     def _watch(self) -> None:
@@ -89,7 +86,7 @@ class CancelOnLoss:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         self._timer.cancel()
         if self._lost is not None:
-            is_only_ours = getattr(self._task, "uncancel", int)() <= self._earlier
+            is_only_ours = self._task.uncancel() <= self._earlier
             if is_only_ours and isinstance(error, asyncio.CancelledError):
                 raise self._lost from error
 
@@ -158,7 +155,7 @@ class AsyncLease(Held):
         call = self._holding.give_back(ending, self._holding.cluster.limits(timeout))
         return self._start(call)
 
-    def _start(self, call: Call[T]) -> asyncio.Task[T]:
+    def _start[T](self, call: Call[T]) -> asyncio.Task[T]:
         def ended(task: asyncio.Task[T]) -> None:
             # A task that is cancelled before its first step runs no code at all.
             if task.cancelled():
@@ -185,7 +182,7 @@ class AsyncLease(Held):
             self._holding.raise_if_lost()
 
 
-async def _result(task: asyncio.Task[T]) -> T:
+async def _result[T](task: asyncio.Task[T]) -> T:
     return await task
 
 

@@ -1,10 +1,7 @@
 """A lock that is held while an ``async with`` block runs."""
 
-from __future__ import annotations
-
 import contextlib
-from collections.abc import AsyncIterator
-from typing import Callable
+from collections.abc import AsyncIterator, Callable
 
 from tenure._internal.call.task_connections import Connections
 from tenure._internal.lock.waiter import HeldLock, LockCall, Locking

@@ -3,15 +3,13 @@
 It is made from the one for asyncio: see ``tests/test_twin.py``.
 """
 
-from __future__ import annotations
-
 import builtins
 import functools
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from tenure._internal.call import operations
 from tenure._internal.lease import obstacles
@@ -69,14 +67,6 @@ from tenure.once import Name, Options, Outcome, Ran, Replayed, Run, refuse_unsta
 from tenure.threads import Connections
 from tenure.threads.lease import Lease, act
 from tenure.threads.lock import Lock, locked
-
-if TYPE_CHECKING:
-    from typing_extensions import ParamSpec
-
-    P = ParamSpec("P")
-
-T = TypeVar("T")
-Item = TypeVar("Item")
 
 
 class Client(Settings):
@@ -470,7 +460,7 @@ class Client(Settings):
             yield self._connections().drive(watch.next())
 
     @overload
-    def once(
+    def once[T](
         self,
         scope: str,
         key: Key,
@@ -492,7 +482,7 @@ class Client(Settings):
     ) -> Outcome[T]: ...
 
     @overload
-    def once(
+    def once[**P, T](
         self,
         scope: str,
         key: Keyed,
@@ -727,7 +717,7 @@ class Client(Settings):
                     call.end_run()
 
     @overload
-    def once_many(
+    def once_many[Item, T](
         self,
         scope: str,
         items: Iterable[Item],
@@ -747,7 +737,7 @@ class Client(Settings):
     ) -> Outcomes[T]: ...
 
     @overload
-    def once_many(
+    def once_many[Item, T](
         self,
         scope: str,
         items: Iterable[Item],

@@ -1,12 +1,11 @@
 """A lease that is held while a block runs."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading
+from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Callable, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from tenure import clock
 from tenure._internal.call.thread_connections import Connections

@@ -1,12 +1,11 @@
 """A lock that is held while a ``with`` block runs."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
 import weakref
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 from tenure._internal.call.thread_connections import Connections
 from tenure._internal.call.trace import UNWATCHED

@@ -1,7 +1,5 @@
 """A connection over a blocking socket, whose waits stop now and then for a look at the node."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math
@@ -9,15 +7,14 @@ import os
 import selectors
 import socket
 import ssl
-from typing import Any, Callable, TypeVar
+from collections.abc import Callable
+from typing import Any
 
 from tenure import clock
-from tenure._internal.call.dial import Read, Reads, discard_unsent
+from tenure._internal.call.dial import Reads, discard_unsent
 from tenure._internal.call.overdue import Peer
 from tenure._internal.call.route import Address
 from tenure._internal.call.steps import NoAnswer
-
-T = TypeVar("T")
 
 TICK = 0.005
 """By how many seconds a socket may wait too long."""
@@ -43,7 +40,7 @@ class Patience:
     ) -> None:
         self.until, self._pause, self._look = until, pause, look
 
-    def run(self, raw: socket.socket, step: Callable[..., T], *arguments: Any) -> T:
+    def run[T](self, raw: socket.socket, step: Callable[..., T], *arguments: Any) -> T:
         """Repeats a step on this socket while it times out. Raises :class:`GivenUp`."""
         while (left := self.until - clock.monotonic()) > 0:
             # Setting it is a system call. In whole ticks, it is mostly what it was.
@@ -52,20 +49,22 @@ class Patience:
                 raw.settimeout(timeout)
             try:
                 return step(*arguments)
-            except socket.timeout:
+            except TimeoutError:
                 if self.until <= clock.monotonic():
                     raise
             if isinstance(verdict := self._look(), NoAnswer):
                 raise GivenUp(verdict)
             self._pause = verdict
-        raise socket.timeout("timed out")
+        raise TimeoutError("timed out")
 
 
 def connect(found: Any, patience: Patience) -> socket.socket:
     """Connects to one result of ``getaddrinfo``."""
     family, kind, protocol, _, target = found
     with contextlib.ExitStack() as unconnected:
-        raw = unconnected.enter_context(socket.socket(family, kind, protocol))
+        raw = socket.socket(family, kind, protocol)
+        # `enter_context` imports, which fails in a finalizer at the exit.
+        unconnected.callback(raw.close)
         if type(raw).__module__.partition(".")[0] in ("socket", "gevent", "eventlet"):
             patience.run(raw, _continue_connecting, raw, target)
         else:
@@ -90,7 +89,7 @@ def _continue_connecting(raw: socket.socket, target: Any) -> None:
     with selectors.DefaultSelector() as selector:
         selector.register(raw, selectors.EVENT_WRITE)
         if not selector.select(raw.gettimeout()):
-            raise socket.timeout("timed out")
+            raise TimeoutError("timed out")
     if code := raw.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
         raise OSError(code, os.strerror(code))
 
@@ -130,7 +129,7 @@ class Connection:
         self._tls = context.wrap_bio(self._in, self._out, server_hostname=self.address.host)
         patience.run(self._socket, self._until_done, self._tls.do_handshake)
 
-    def exchange(self, data: bytes, reader: Reads[Read], patience: Patience) -> Read:
+    def exchange[Read](self, data: bytes, reader: Reads[Read], patience: Patience) -> Read:
         """Raises OSError, NotHttp or GivenUp. After that, the connection must not be used."""
         if self._tls is not None:
             self._tls.write(data)
@@ -151,10 +150,10 @@ class Connection:
             return self._socket.recv(65536)
         try:
             return self._until_done(lambda: tls.read(65536))
-        except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
+        except ssl.SSLEOFError, ssl.SSLZeroReturnError:
             return b""
 
-    def _until_done(self, step: Callable[[], T]) -> T:
+    def _until_done[T](self, step: Callable[[], T]) -> T:
         while True:
             try:
                 return step()

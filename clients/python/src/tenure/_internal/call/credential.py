@@ -1,7 +1,5 @@
 """The credential and the trusted certificates of a client. Their files may change while it runs."""
 
-from __future__ import annotations
-
 import logging
 import math
 import os
@@ -9,8 +7,8 @@ import re
 import ssl
 import stat
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
-from typing import Callable, Generic, TypeVar, Union
 
 from tenure import clock
 from tenure._internal.call import inputs
@@ -18,8 +16,7 @@ from tenure.errors import InvalidArgument
 
 log = logging.getLogger("tenure")
 
-T = TypeVar("T")
-File = Union[str, "os.PathLike[str]"]
+File = str | os.PathLike[str]
 
 CREDENTIAL_INTERVAL = 1.0
 """The minimum time between two reads of a credential file, in seconds."""
@@ -27,7 +24,7 @@ _CREDENTIAL = re.compile("tnr_[0-9A-Za-z-]+_[0-9A-Za-z]+")
 _WHOLE_CREDENTIAL = re.compile("tnr_[0-9A-Za-z-]+_[0-9A-Za-z]{43}")
 
 
-class Watched(Generic[T]):
+class Watched[T]:
     """The last good value of a file. It compares contents, so it also follows a swapped symlink.
 
     Threads share it without a lock, which a fork could inherit while held. A race costs a read.

@@ -1,9 +1,7 @@
 """Lets a request that runs without the cluster keep its handler from waiting for that cluster."""
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Callable
 
 from tenure._internal.call.delivery import Limits
 from tenure.cluster import Cluster

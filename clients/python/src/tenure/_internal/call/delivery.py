@@ -1,14 +1,12 @@
 """A logical call, without I/O. It has one deadline and is retried until then."""
 
-from __future__ import annotations
-
 import enum
 import json
 import math
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 from tenure import clock
 from tenure._internal.call import handshake, large_payload
@@ -636,7 +634,7 @@ try:
     _chunks = vars(json.encoder)["c_make_encoder"](
         None, _ENCODER.default, json.encoder.encode_basestring, None, ":", ",", False, False, True
     )
-except (KeyError, TypeError):
+except KeyError, TypeError:
     _chunks = _ENCODER.iterencode
 
 

@@ -6,14 +6,12 @@ before it has sent anything, so the outcome stays known. If a gateway closes the
 that response, the request gets a second connection, which is used only once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket
 import ssl
 import struct
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from tenure import clock
 from tenure._internal.call import unpatched
@@ -41,10 +39,8 @@ ANOTHER_CLUSTER = (
     "cluster has not lost its disks"
 )
 
-Read = TypeVar("Read", covariant=True)
 
-
-class Reads(Protocol[Read]):
+class Reads[Read](Protocol):
     """Reads an answer from the bytes of a connection, as they arrive."""
 
     def feed(self, data: bytes) -> Read | None:
@@ -69,7 +65,7 @@ def check(response: Response, cluster: Cluster) -> Response | NoAnswer | None:
             is_right = True
         else:
             return response
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         if response.status in (502, 503, 504):
             return NoAnswer(
                 False, f"a gateway responded with {response.status}: it cannot reach a node"
@@ -134,10 +130,7 @@ class Pooled(Protocol):
         """Closes the connection."""
 
 
-Connection = TypeVar("Connection", bound=Pooled)
-
-
-class Pool(Generic[Connection]):
+class Pool[Connection: Pooled]:
     """Idle connections. Threads share it without a lock: whoever removes a connection has it."""
 
     def __init__(self) -> None:

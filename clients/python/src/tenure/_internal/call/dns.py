@@ -1,13 +1,11 @@
 """Looks up host names in threads, because ``getaddrinfo`` has no timeout."""
 
-from __future__ import annotations
-
 import _thread
 import contextlib
 import socket
 import sys
-from collections.abc import Iterator
-from typing import Any, Callable
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from tenure import clock
 from tenure._internal.call import signal_mask, unpatched
@@ -25,7 +23,7 @@ def is_literal(host: str) -> bool:
     """Whether ``host`` is an IP address, which needs no lookup."""
     try:
         socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 

@@ -1,7 +1,5 @@
 """FIFO queues within a process, for threads and tasks alike."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Hashable

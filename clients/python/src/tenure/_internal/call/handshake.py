@@ -4,8 +4,6 @@ The dialler sends eight bytes and a handshake, and the node answers with one. Bo
 their length, in all versions of the protocol. So a client that only speaks HTTP understands it.
 """
 
-from __future__ import annotations
-
 import json
 
 MAGIC = b"tenure\r\n"
@@ -74,7 +72,7 @@ def http_address(answer: bytes) -> str:
             refusal = f"the node refused the handshake: {reason}"
             raise NoNode(NEEDS_TLS if TLS_ONLY in str(reason) else refusal)
         http = welcome.get("http")
-    except (ValueError, AttributeError, RecursionError):
+    except ValueError, AttributeError, RecursionError:
         raise NoNode(f"it is not a Tenure node: {ADVICE}") from None
     if not isinstance(http, str):
         raise NoNode("this RPC port does not tell the node's HTTP address: give that")

@@ -4,12 +4,10 @@ That node may know the result of a duplicate, and learns of a commit before the 
 it. So it gets the first send of each call, except an operator's. Retries go to the leader.
 """
 
-from __future__ import annotations
-
 import math
 import re
-from collections.abc import Generator
-from typing import Any, Callable, Generic, TypeVar
+from collections.abc import Callable, Generator
+from typing import Any
 
 from tenure import clock
 from tenure.errors import InvalidArgument
@@ -26,10 +24,8 @@ LEASE_PART = 5
 """An extend waits for the node for at most this part of its lease, the search included. The rest
 must last for a new connection to a far leader."""
 
-Node = TypeVar("Node")
 
-
-class Home(Generic[Node]):
+class Home[Node]:
     """What a client knows of its region. Threads share it."""
 
     def __init__(self, region: str | None) -> None:
@@ -41,7 +37,7 @@ class Home(Generic[Node]):
         """Endpoints that have named another region. They are not asked again."""
         self.leader = ""
         """The last leader that the node has named."""
-        self.start: Callable[[Generator[Any, Any, None]], None] | None = None
+        self.start: Callable[[Generator[Any, Any]], None] | None = None
         """Runs a probe of a search in the background."""
         self.probes: dict[Node, float] = {}
         """The deadline of each probe in flight."""

@@ -5,8 +5,6 @@ waits.
 whole and have a size limit.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -40,7 +38,7 @@ class Response:
         if self.parsed is None:
             try:
                 value = large_payload.loads(self.body)
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 value = None
             self.parsed = value if isinstance(value, dict) else {}
         return self.parsed

@@ -1,7 +1,5 @@
 """Settings as people write them: variables, lists and text files. All clients read them alike."""
 
-from __future__ import annotations
-
 import codecs
 import os
 import re

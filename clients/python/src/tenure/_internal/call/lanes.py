@@ -5,8 +5,6 @@ no room queue, and leave together as one *bundle* as soon as there is room. Noth
 timer.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 
@@ -117,7 +115,7 @@ class Bundle:
                 else _part(event, one["status"], one["body"])
                 for one in document["results"]
             ]
-        except (KeyError, TypeError, AttributeError):
+        except KeyError, TypeError, AttributeError:
             parts = []
         if len(parts) != count:
             return [NoAnswer(True, "malformed response to a batch")] * count

@@ -3,10 +3,9 @@
 In a document, such base64 is bytes instead of text.
 """
 
-from __future__ import annotations
-
 import json
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 LARGE = 32 * 1024
 """More characters than an attribute, which may also be named "body", can have."""

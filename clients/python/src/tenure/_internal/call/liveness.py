@@ -4,11 +4,10 @@ A wait is silent for up to a minute, so only a probe tells a frozen node from a 
 read the latest result and never block on a probe: the manager's thread sends it for all of them.
 """
 
-from __future__ import annotations
-
 import math
 import os
-from typing import Callable, NamedTuple, Protocol
+from collections.abc import Callable
+from typing import NamedTuple, Protocol
 
 from tenure import clock
 from tenure._internal.call.http1 import Response

@@ -7,14 +7,12 @@
   the token does not hold the record any more.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import copy
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import fields, replace
-from typing import Any, Callable, TypeVar
+from typing import Any
 from urllib.parse import quote, urlencode
 
 from tenure import clock
@@ -87,8 +85,6 @@ from tenure.errors import (
     TooLate,
     Unavailable,
 )
-
-T = TypeVar("T")
 
 PAYLOAD_BYTES = 1024 * 1024
 """Most bytes of a payload's body."""
@@ -329,7 +325,7 @@ def _settle_part(
                 raise OutcomeUnknown("the node proposed it, and did not learn whether it committed")
             raise conclude_refusal(body, reply.unsettled)
         return settle(cluster, command, replace(reply, status=status, body=body))
-    except (KeyError, TypeError, AttributeError):
+    except KeyError, TypeError, AttributeError:
         return _failure_of(command, OutcomeUnknown("malformed response to this command"))
     except TenureError as error:
         return _failure_of(command, error)
@@ -376,7 +372,7 @@ def purge(cluster: Cluster, limit: int | None, limits: Limits) -> Call[Purged]:
     try:
         deleted, more = reply.body["deleted"], reply.body["more"]
         return Purged(deleted, more, _at(reply.body))
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         raise OutcomeUnknown("malformed response to a purge") from None
 
 
@@ -423,7 +419,7 @@ def erase(cluster: Cluster, what: dict[str, Any], limits: Limits) -> Call[Erased
             if body["page_token"] is None:
                 through, pending = answer["erased_through"]["index"], tuple(answer["pending"])
                 return Erased(deleted, kept, through, pending, _at(answer))
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             raise OutcomeUnknown("malformed response to an erase") from None
         request.repeat = Repeat.NAMED
 
@@ -432,7 +428,7 @@ def settle(cluster: Cluster, command: Command, reply: Reply) -> Answer:
     """The outcome of a logical call after the answer to one send."""
     try:
         answer = _meaning(command, reply)
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise OutcomeUnknown("malformed response to this command") from None
     if not isinstance(answer, TenureError):
         if answer.at.slot is not None:
@@ -585,10 +581,10 @@ def _waited(reply: Reply) -> Waited:
     return Absent(at)
 
 
-def _read(reply: Reply, read: Callable[[Reply], T]) -> T:
+def _read[T](reply: Reply, read: Callable[[Reply], T]) -> T:
     try:
         return read(reply)
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise Unavailable("malformed response to this request") from None
 
 

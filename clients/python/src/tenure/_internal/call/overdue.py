@@ -5,8 +5,6 @@ later request has overtaken it, or if its node responds to no probe while anothe
 crates/api/tests/overdue.json has the rules.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any, Protocol
 

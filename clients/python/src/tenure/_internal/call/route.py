@@ -3,12 +3,10 @@
 Every node accepts requests and forwards them to the leader. So a wrong choice only costs a hop.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
-from collections.abc import Sequence
-from typing import Callable, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from tenure import clock
 from tenure._internal.call.credential import Watched

@@ -4,8 +4,6 @@ uWSGI runs the exit hooks in the thread that receives such a signal. In one of o
 for the very work that they have interrupted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys

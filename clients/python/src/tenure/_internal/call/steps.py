@@ -4,14 +4,12 @@ A call is a generator without I/O. It yields its next step, and receives the res
 Threads and asyncio run the same generators. If a caller is interrupted, its generator is closed.
 """
 
-from __future__ import annotations
-
 import enum
 import itertools
 import math
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any, Callable, TypeVar, Union
+from typing import Any
 
 from tenure import clock
 from tenure._internal.call.http1 import Response
@@ -72,7 +70,7 @@ class Returned(enum.Enum):
     """There is no room for it, and its kind does not queue."""
 
 
-Event = Union[Response, bytes, NoAnswer, Returned]
+Event = Response | bytes | NoAnswer | Returned
 """The result of a send."""
 
 
@@ -155,13 +153,12 @@ class Pause:
             wake()
 
 
-T = TypeVar("T")
-Step = Union[Send, Iterator[Send], Pause]
+Step = Send | Iterator[Send] | Pause
 """An iterator makes its sends as they are taken, so the first may leave before the last exists."""
-Call = Generator[Step, Any, T]
+type Call[T] = Generator[Step, Any, T]
 
 
-def as_long_as(is_wanted: Callable[[], bool], call: Call[T]) -> Call[T | None]:
+def as_long_as[T](is_wanted: Callable[[], bool], call: Call[T]) -> Call[T | None]:
     """Runs a call, but takes no further step once it is not wanted."""
     event = None
     try:
@@ -175,7 +172,7 @@ def as_long_as(is_wanted: Callable[[], bool], call: Call[T]) -> Call[T | None]:
         return value
 
 
-def together(calls: Iterable[Call[T]]) -> Call[list[T | TenureError]]:
+def together[T](calls: Iterable[Call[T]]) -> Call[list[T | TenureError]]:
     """Runs calls side by side, so that their sends share batches. Returns the result or the error
     of each."""
     running = dict(enumerate(calls))

@@ -1,8 +1,6 @@
 """Runs calls on an event loop. A request on an open connection needs no task and no timer of its
 own: one timer watches all deadlines."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
@@ -10,10 +8,10 @@ import logging
 import math
 import os
 import socket
-from collections.abc import Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
 from types import MethodType
-from typing import Any, Callable, TypeVar, cast
+from typing import Any, cast
 
 from tenure import clock
 from tenure._internal.call import handshake, unpatched
@@ -21,7 +19,6 @@ from tenure._internal.call.dial import (
     DIAL_TIMED_OUT,
     SILENCE_SECONDS,
     Pool,
-    Read,
     Reads,
     check,
     discard_unsent,
@@ -40,7 +37,6 @@ from tenure.cluster import Cluster
 
 log = logging.getLogger("tenure")
 
-T = TypeVar("T")
 
 SWEEP = 0.005
 """Fewest seconds between two looks at all deadlines."""
@@ -72,7 +68,7 @@ class _Connection(asyncio.BufferedProtocol):
         if raw is not None and self._descriptor >= 0:
             discard_unsent(raw)
 
-    def ask(self, data: bytes, reader: Reads[Read], done: Callable[[Any], None]) -> None:
+    def ask[Read](self, data: bytes, reader: Reads[Read], done: Callable[[Any], None]) -> None:
         """Sends a request. ``done`` gets the answer, an OSError or NotHttp."""
         assert self._transport is not None
         if self._descriptor < 0:
@@ -81,7 +77,7 @@ class _Connection(asyncio.BufferedProtocol):
             self._asked = reader, done
             self._transport.write(data)
 
-    async def exchange(self, data: bytes, reader: Reads[Read]) -> Read:
+    async def exchange[Read](self, data: bytes, reader: Reads[Read]) -> Read:
         """Raises OSError or NotHttp. After that, the connection must not be used."""
         answered: asyncio.Future[Read | Exception] = asyncio.get_running_loop().create_future()
         self.ask(data, reader, partial(resolve_future, answered))
@@ -226,14 +222,14 @@ class Connections:
             self._land(request, NoAnswer(True, "the client was closed"), is_left=True)
         self._left.clear()
 
-    def start(self, call: Call[T]) -> asyncio.Task[T]:
+    def start[T](self, call: Call[T]) -> asyncio.Task[T]:
         """Runs a call in a task, whether it is awaited or not."""
         task = self._loop.create_task(self.drive(call))
         self._started.add(task)
         task.add_done_callback(self._started.discard)
         return task
 
-    async def drive(self, call: Call[T]) -> T:
+    async def drive[T](self, call: Call[T]) -> T:
         """Runs a call to its end."""
         event: Event | None = None
         try:

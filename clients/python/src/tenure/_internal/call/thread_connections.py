@@ -4,15 +4,14 @@ No thread is started. A caller that finds room in its lane makes the request its
 the sends that have queued there. Their callers sleep until it has the answer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os
 import socket
 import threading
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Callable, TypeVar
+from typing import Any
 
 from tenure import clock
 from tenure._internal.call import handshake, unpatched
@@ -34,8 +33,6 @@ from tenure._internal.call.overdue import SILENT, Peer
 from tenure._internal.call.route import Address
 from tenure._internal.call.steps import WAITS, Call, Event, Kind, NoAnswer, Pause, Send
 from tenure.cluster import Cluster
-
-T = TypeVar("T")
 
 
 class _Wakeup:
@@ -84,7 +81,7 @@ class Connections:
         pool, self._pool = self._pool, Pool()
         pool.close()
 
-    def drive(self, call: Call[T]) -> T:
+    def drive[T](self, call: Call[T]) -> T:
         """Runs a call to its end."""
         event: Event | None = None
         try:
@@ -252,7 +249,7 @@ class Connections:
             return self._open(send, peer, patience)
         except GivenUp as given_up:
             return given_up.result
-        except socket.timeout:
+        except TimeoutError:
             return NoAnswer(False, DIAL_TIMED_OUT)
         except (OSError, UnicodeError) as error:
             return NoAnswer(False, explain(error))

@@ -1,10 +1,8 @@
 """Tracing without a dependency on OpenTelemetry: a call's trace, and the hooks for its span."""
 
-from __future__ import annotations
-
 import sys
-from collections.abc import Iterable, Mapping
-from typing import Callable, Protocol
+from collections.abc import Callable, Iterable, Mapping
+from typing import Protocol
 
 Headers = Callable[[], Mapping[str, str]]
 """Returns the headers of a request, by their names in lower case."""

@@ -4,8 +4,6 @@ A node serves only a waiter whose request is there, but keeps its position for t
 two requests. So these waiters send short waits, in FIFO order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from tenure._internal.call.fifo import Turn

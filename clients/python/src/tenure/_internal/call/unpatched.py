@@ -1,12 +1,11 @@
 """The operating system's threads and polls, also where gevent or eventlet has replaced them."""
 
-from __future__ import annotations
-
 import _socket
 import importlib
 import socket
 import sys
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 
 def _original(module: str, name: str) -> Any:

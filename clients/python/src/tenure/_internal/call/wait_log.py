@@ -1,7 +1,5 @@
 """Decides when to warn of waiting messages, which would otherwise look like an idle consumer."""
 
-from __future__ import annotations
-
 import itertools
 
 

@@ -1,12 +1,10 @@
 """Runs a checkout's coroutines with a blocking database and client."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
-from collections.abc import Awaitable
-from typing import Any, Callable
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 from tenure import receipts
 from tenure._internal.checkout.flow import Flow, Job, Place, Response

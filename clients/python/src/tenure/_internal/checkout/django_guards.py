@@ -1,12 +1,10 @@
 """Keeps a wrapped Django view from placing an order without a charge, or the reverse."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import re
-from collections.abc import Iterator
-from typing import Any, Callable
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.urls import URLResolver, get_resolver

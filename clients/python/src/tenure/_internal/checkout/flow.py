@@ -1,12 +1,10 @@
 """What a request and the job do with a payment."""
 
-from __future__ import annotations
-
 import logging
 import re
 import sys
-from collections.abc import Awaitable, Mapping, Sequence
-from typing import Any, Callable, NamedTuple
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from tenure._internal.checkout.steps import Body, Decision, Steps, Transact, nothing
 from tenure._internal.checkout.unfinished import Unfinished

@@ -1,7 +1,5 @@
 """Keeps two checkouts from sharing a name, because the job would take the other's payments."""
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 

@@ -16,14 +16,12 @@ As in the protocol of receipts, the logic is written once, as coroutines. With a
 they never suspend.
 """
 
-from __future__ import annotations
-
 import datetime
 import decimal
 import json
 import uuid
-from collections.abc import Awaitable, Coroutine
-from typing import Any, Callable, NamedTuple
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, NamedTuple
 
 from tenure.answers import Payload
 from tenure.fingerprints import idempotency_key

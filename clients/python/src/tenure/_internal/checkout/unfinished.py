@@ -1,7 +1,5 @@
 """Finds the payments that the job must look at."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from tenure._internal.receipts.database import Database

@@ -1,12 +1,10 @@
 """Runs an ASGI application in the transaction of its request's receipt."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
-from collections.abc import Awaitable, Iterator, MutableMapping
-from typing import Any, Callable
+from collections.abc import Awaitable, Callable, Iterator, MutableMapping
+from typing import Any
 
 from tenure._internal.idempotency.finality import require_whole
 from tenure._internal.idempotency.routers import WRAP_SEND, Message, Send

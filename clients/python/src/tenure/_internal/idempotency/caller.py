@@ -1,15 +1,14 @@
 """What the headers of a request say about its sender, apart from its key and its principal."""
 
-from __future__ import annotations
-
 import re
-from typing import Callable, NamedTuple, Optional
+from collections.abc import Callable
+from typing import NamedTuple
 
 HOST_CHARACTERS = 200
 """A longer name is cut, so that its line fits beside the largest stored header fields."""
 TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 
-Header = Callable[[str], Optional[str]]
+Header = Callable[[str], str | None]
 """Returns the value of a request's header, by its name in lower case."""
 
 

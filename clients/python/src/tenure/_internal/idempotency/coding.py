@@ -1,7 +1,5 @@
 """Takes a content coding off a stored response, for a retry that does not accept it."""
 
-from __future__ import annotations
-
 import gzip
 import importlib
 import io
@@ -62,7 +60,7 @@ def _brotli(body: bytes) -> bytes | None:
 
 
 def _zstd(body: bytes) -> bytes | None:
-    # The standard library has it from Python 3.14 on.
+    # A Python that was built without libzstd lacks the module.
     file = importlib.import_module("compression.zstd").ZstdFile(io.BytesIO(body))
     return bytes(file.read(DECODED_BYTES + 1))
 

@@ -6,11 +6,9 @@ request's earlier fingerprints, and those with or without a trailing slash. That
 timeout in the database, so a locked table cannot hold it up.
 """
 
-from __future__ import annotations
-
 import logging
-from collections.abc import Mapping
-from typing import Any, Callable, NoReturn, Union, cast
+from collections.abc import Callable, Mapping
+from typing import Any, NoReturn, cast
 
 from tenure import clock
 from tenure._internal.call import unpatched
@@ -44,7 +42,7 @@ log = logging.getLogger("tenure")
 
 POLL = 0.1
 """How often a request beyond the limit looks whether the outage is over, in seconds."""
-Admitted = Union[Holding, Replay]
+Admitted = Holding | Replay
 
 
 class Breaker:

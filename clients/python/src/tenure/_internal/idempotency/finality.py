@@ -1,7 +1,5 @@
 """Tells a whole and final response from one that is cut short or says "try again"."""
 
-from __future__ import annotations
-
 import json
 import re
 
@@ -74,7 +72,7 @@ def _is_retryable(reply: Reply) -> bool:
     try:
         problem = json.loads(reply.body)
         return problem["retryable"] is True and problem["type"].startswith("urn:tenure:problem:")
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         return False
 
 

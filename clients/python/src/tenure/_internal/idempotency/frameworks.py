@@ -1,7 +1,5 @@
 """Makes the frameworks that are in use send their :mod:`.reports`."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import importlib

@@ -1,7 +1,5 @@
 """The holder's name of a request, by which an operator finds a stuck record's request."""
 
-from __future__ import annotations
-
 import re
 
 from tenure._internal.idempotency.caller import Header

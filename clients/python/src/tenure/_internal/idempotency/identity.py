@@ -1,11 +1,9 @@
 """The fingerprint of a request. What it gives must never change. Otherwise a retry after an upgrade
 would look like another request."""
 
-from __future__ import annotations
-
 import hashlib
-from collections.abc import Iterable
-from typing import Callable, NamedTuple
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 
 class Identity(NamedTuple):

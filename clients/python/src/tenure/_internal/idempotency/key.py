@@ -1,8 +1,6 @@
 """Reads the header field with the key. The draft asks for a String of RFC 9651, which is in double
 quotes. Most clients send the key alone. Both are the same key."""
 
-from __future__ import annotations
-
 import re
 
 from tenure._internal.idempotency.problem import Problem

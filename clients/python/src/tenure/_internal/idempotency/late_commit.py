@@ -1,7 +1,5 @@
 """Makes a response wait for writes that commit after it, as in a dependency of FastAPI."""
 
-from __future__ import annotations
-
 from tenure._internal.lease import joining
 from tenure._internal.lease.hold import Holding
 from tenure._internal.receipts.ledger import Ledger

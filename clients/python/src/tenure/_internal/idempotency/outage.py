@@ -1,7 +1,5 @@
 """Tells a short outage of the cluster from a long one. No I/O."""
 
-from __future__ import annotations
-
 from tenure import clock
 from tenure._internal.call import operations
 from tenure._internal.call.delivery import is_outage

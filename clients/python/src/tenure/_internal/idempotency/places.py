@@ -1,7 +1,5 @@
 """The bound on a middleware's work in the database without a lease. No I/O."""
 
-from __future__ import annotations
-
 from tenure._internal.call import unpatched
 from tenure._internal.call.steps import Pause
 

@@ -1,7 +1,5 @@
 """The middleware's own answers, as RFC 9457 problems. This is the only table of them."""
 
-from __future__ import annotations
-
 import json
 import math
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The reports travel through a request's WSGI environ or ASGI scope. Unlike a cont
 reaches every thread, and does not leak into requests that a handler makes itself.
 """
 
-from __future__ import annotations
-
 import itertools
 import weakref
 from collections.abc import Mapping, MutableMapping

@@ -1,7 +1,5 @@
 """Decides whether a request is passed through, refused, replayed or run, and what is recorded."""
 
-from __future__ import annotations
-
 import contextlib
 import fnmatch
 import hashlib
@@ -229,7 +227,7 @@ class RequestGuard:
             if key_text(principal) in PLACEHOLDER_PRINCIPALS:
                 raise Problem("no_principal")
             return scope_of(self._service, principal)
-        except (InvalidArgument, UnicodeError):
+        except InvalidArgument, UnicodeError:
             kind = type(principal).__name__
         log.error("a principal must be a UTF-8 string, an integer or a UUID: this %s is not", kind)
         raise Problem("internal")

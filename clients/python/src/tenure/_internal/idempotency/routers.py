@@ -4,12 +4,10 @@ Starlette has no hook inside that middleware, which may run the router in anothe
 ExceptionMiddleware is always the innermost one.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
-from collections.abc import Awaitable, MutableMapping
-from typing import Any, Callable
+from collections.abc import Awaitable, Callable, MutableMapping
+from typing import Any
 
 from tenure._internal.idempotency import reports
 from tenure._internal.lease.hold import Holding

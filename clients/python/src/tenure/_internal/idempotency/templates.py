@@ -1,7 +1,5 @@
 """Finds the template of the route that an ASGI request will reach, before the router runs."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Mapping

@@ -1,12 +1,10 @@
 """A whole request with a receipt: its handler runs in a transaction, and its response is the
 receipt. Every stored response is committed before it is sent."""
 
-from __future__ import annotations
-
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Callable, NoReturn, Protocol
+from typing import Any, NoReturn, Protocol
 
 from tenure._internal.call.cut_off import is_cut_off
 from tenure._internal.call.fifo import Turn

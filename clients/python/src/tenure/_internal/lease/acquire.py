@@ -1,14 +1,12 @@
 """Acquires a record for a holder that will act under its lease, without I/O."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 
 from tenure import clock
 from tenure._internal.call import operations
 from tenure._internal.call.delivery import Limits
-from tenure._internal.call.steps import Call, Send, T
+from tenure._internal.call.steps import Call, Send
 from tenure._internal.lease.ending import Cause, Ending
 from tenure._internal.lease.hold import Holding, LeaseManager, key_of
 from tenure._internal.lease.withdrawal import Attempt
@@ -25,7 +23,7 @@ def in_progress(answer: InProgress) -> AlreadyInProgress:
     return AlreadyInProgress(answer.retry_after_ms, answer.holder, answer.token, *details)
 
 
-def as_attempt(attempt: Attempt, call: Call[T], *, hides_attempt: bool = False) -> Call[T]:
+def as_attempt[T](attempt: Attempt, call: Call[T], *, hides_attempt: bool = False) -> Call[T]:
     """Runs the acquire of an attempt that the client has chosen. If a resend finds another holder
     or fingerprint, the call reports that, and the withdrawal deals with the earlier send."""
     try:

@@ -1,7 +1,5 @@
 """Makes the result of an action wait for the transactions in which the action has written."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ blocks its thread, its event loop or all greenlets does not stop the heartbeats.
 nothing until a heartbeat is due.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import contextlib
@@ -19,8 +17,8 @@ import sys
 import threading
 import weakref
 from collections import deque
-from collections.abc import Coroutine, Iterator, MutableMapping, Sized
-from typing import Any, Callable
+from collections.abc import Callable, Coroutine, Iterator, MutableMapping, Sized
+from typing import Any
 
 from tenure import clock
 from tenure._internal.call import signal_mask, unpatched

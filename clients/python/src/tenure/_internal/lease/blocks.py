@@ -1,7 +1,5 @@
 """Knows which leases' blocks and actions the current code runs in, and which threads they use."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -5,8 +5,6 @@ clock that goes on while the machine sleeps. It ends here a little earlier than 
 the holder knows of the loss before another caller can steal the record.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from typing import Protocol

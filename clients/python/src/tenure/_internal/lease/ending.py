@@ -1,7 +1,5 @@
 """Decides how a lease ends when there is no result. Every wrapper asks :func:`decide`."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import traceback
@@ -74,7 +72,7 @@ def cause_of(raised: BaseException | None, holding: object = None) -> Cause:
     if cancels and _left_a_thread(cancels, holding):
         return Cause.UNSURE
     # A time limit inside the action cancels, too, but makes an error of the action from it.
-    if any(isinstance(error, (asyncio.TimeoutError, TimeoutError)) for error in chain):
+    if any(isinstance(error, TimeoutError) for error in chain):
         chain = [error for error in chain if error is raised or error not in cancels]
     return Cause.CUT_OFF if any(map(is_interrupt, chain)) else Cause.FAILED
 

@@ -1,7 +1,5 @@
 """Knows the kinds of processes that end without running Python's exit hooks."""
 
-from __future__ import annotations
-
 import functools
 import os
 import sys
@@ -59,5 +57,5 @@ def _is_fork(process: int) -> bool:
     try:
         flags = Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[6]
         return bool(int(flags) & _FORKED_WITHOUT_EXEC)
-    except (OSError, IndexError, ValueError):
+    except OSError, IndexError, ValueError:
         return False

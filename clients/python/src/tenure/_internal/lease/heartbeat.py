@@ -1,8 +1,6 @@
 """Heartbeats, without I/O. Those that are due together are one call, with one deadline and one
 retry, so that a lease costs little more than its share of the answer's JSON."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from typing import Any
@@ -78,7 +76,7 @@ def _settle(holding: Holding, part: Any, sent_at: float) -> bool:
             holding.lose(LeaseLost(body["reason"], body["current_token"]))
         else:
             return False
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         return False
     return True
 

@@ -10,14 +10,14 @@ import copy
 import logging
 import math
 import os
-from collections.abc import MutableMapping
+from collections.abc import Callable, MutableMapping
 from functools import partial
-from typing import TYPE_CHECKING, Callable, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from tenure import clock
 from tenure._internal.call import operations, unpatched
 from tenure._internal.call.delivery import Limits, encode
-from tenure._internal.call.steps import Call, Pause, T, as_long_as
+from tenure._internal.call.steps import Call, Pause, as_long_as
 from tenure._internal.lease.deadline import Flag, LeaseDeadline, definite_loss
 from tenure._internal.lease.ending import Cause, Ending
 from tenure._internal.lease.phases import (
@@ -459,7 +459,7 @@ class Holding:
             command = self.set_result(payload, ttl)
         return self._complete(command, limits, self._flag)
 
-    def or_hand_over(self, call: Call[T]) -> Call[T]:
+    def or_hand_over[T](self, call: Call[T]) -> Call[T]:
         """Runs a call, and then leaves to the manager what is still outstanding."""
         command, after = self.outstanding, 0.0
         try:

@@ -1,8 +1,6 @@
 """What the receipts of a lease mean for its ending: they can forbid its complete, or delay it until
 the caller's transaction has committed."""
 
-from __future__ import annotations
-
 from tenure._internal.lease.hold import Holding, Receipts
 from tenure._internal.receipts.ledger import Ledger
 from tenure.errors import InvalidArgument

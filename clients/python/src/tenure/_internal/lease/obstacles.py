@@ -1,7 +1,5 @@
 """The errors of Tenure that a later call may not get. A response made from one is not final."""
 
-from __future__ import annotations
-
 from tenure._internal.lease import blocks
 from tenure.errors import (
     AlreadyInProgress,

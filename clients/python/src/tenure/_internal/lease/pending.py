@@ -1,7 +1,5 @@
 """The results whose calls have returned early, and the rule for when another call may."""
 
-from __future__ import annotations
-
 import logging
 from typing import NamedTuple
 

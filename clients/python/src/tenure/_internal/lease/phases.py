@@ -4,17 +4,15 @@ The names are those of docs/use/lease-endings.md. :class:`.hold.Holding` applies
 and does the I/O. Other modules use its methods, and assign none of its fields.
 """
 
-from __future__ import annotations
-
 import enum
 import math
-from typing import NamedTuple, Union
+from typing import NamedTuple
 
 from tenure._internal.lease.ending import Cause, Ending, decide
 from tenure.answers import Acquired
 from tenure.commands import Abandon, Complete, Release
 
-Last = Union[Complete, Release, Abandon]
+Last = Complete | Release | Abandon
 """The command that ends a lease."""
 
 
@@ -129,15 +127,12 @@ class Stop(NamedTuple):
     """Whether the action has read ``may_have_run`` or ``took_over``."""
 
 
-Event = Union[Step, Last, Cause, HandOver, Hurry, Stop]
+Event = Step | Last | Cause | HandOver | Hurry | Stop
 """A command means that it is outstanding from now on. A cause means that the block begins to
 end."""
 
 _CALLERS = Sender.CALLER, Sender.CALLER_AGAIN
 _MANAGERS = Sender.QUEUE, Sender.MANAGER
-# Every call passes through these. Before Python 3.12, looking up an enum's member is slow.
-_HELD, _KEPT, _COMPLETED = Phase.HELD, Phase.KEPT, Phase.COMPLETED
-_KEEP, _RECORDED = Step.KEEP, Step.RECORDED
 
 
 def transition(state: State, event: Event) -> State:
@@ -152,12 +147,12 @@ def transition(state: State, event: Event) -> State:
             kind = Release if ending == "release" else Abandon
             event = kind(event.scope, event.key, event.grant.token)
 
-    if event is _KEEP:
-        phase = _KEPT if phase is _HELD else phase
-    elif event is _RECORDED:
-        phase, outstanding = _COMPLETED, None
+    if event is Step.KEEP:
+        phase = Phase.KEPT if phase is Phase.HELD else phase
+    elif event is Step.RECORDED:
+        phase, outstanding = Phase.COMPLETED, None
     elif isinstance(event, Complete):
-        phase, outstanding = _KEPT if phase is _HELD else phase, event
+        phase, outstanding = Phase.KEPT if phase is Phase.HELD else phase, event
     elif event is Step.BEGIN:
         cause, has_ended = None, False
     elif isinstance(event, (Release, Abandon)):

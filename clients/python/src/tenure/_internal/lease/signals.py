@@ -1,10 +1,9 @@
 """Ends a ``with`` block even if a signal handler raises at its edge."""
 
-from __future__ import annotations
-
 import functools
 import weakref
-from typing import TYPE_CHECKING, Any, Callable
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
 
 class _Watched:

@@ -1,14 +1,10 @@
 """A wait for a lease that closing the client cancels, from any thread."""
 
-from __future__ import annotations
-
-from typing import Any, TypeVar
+from typing import Any
 
 from tenure._internal.call.steps import Call, Pause, Send, Step
 from tenure._internal.lease.background import LeaseManager
 from tenure._internal.lease.withdrawal import Attempt
-
-T = TypeVar("T")
 
 
 class WaitingCall:
@@ -26,7 +22,7 @@ class WaitingCall:
         """Returns False if the wait was cancelled first."""
         return self._manager.waiters().pop(self, None) is not None
 
-    def _until_cancelled(self, call: Call[T]) -> Call[T | None]:
+    def _until_cancelled[T](self, call: Call[T]) -> Call[T | None]:
         waiters = self._manager.waiters()
         event: Any = None
         try:

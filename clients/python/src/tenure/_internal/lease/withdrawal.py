@@ -3,15 +3,14 @@
 Its grant may commit although nobody will use it, and would then block the key for a whole lease.
 """
 
-from __future__ import annotations
-
 import logging
-from typing import Any, Callable, Protocol, runtime_checkable
+from collections.abc import Callable
+from typing import Any, Protocol, runtime_checkable
 
 from tenure import clock
 from tenure._internal.call import operations
 from tenure._internal.call.delivery import Limits, may_commit
-from tenure._internal.call.steps import Call, NoAnswer, Pause, Send, T
+from tenure._internal.call.steps import Call, NoAnswer, Pause, Send
 from tenure._internal.value.defaults import LEASE, PAUSE_MAX
 from tenure.cluster import Cluster
 from tenure.commands import Acquire, seconds
@@ -58,7 +57,7 @@ class Withdrawal:
         while True:
             try:
                 yield from operations.withdraw(cluster, command, cluster.limits(cluster.timeout))
-            except (Unavailable, OutcomeUnknown):
+            except Unavailable, OutcomeUnknown:
                 if clock.monotonic() > until:
                     return True
             except TenureError as error:
@@ -87,7 +86,7 @@ class Attempt:
         """Whether a copy of one of its requests may still arrive."""
         self._arrives_until = 0.0
 
-    def run(
+    def run[T](
         self, call: Call[T], *, hides_attempt: bool = False, resends_early: bool = True
     ) -> Call[T]:
         """An :class:`OutcomeUnknown` names the attempt, so the program may resume it. It is then
@@ -147,6 +146,8 @@ def _may_be_sent(send: Send) -> bool:
     return send.sent_at > 0 and (send.event.sent if isinstance(send.event, NoAnswer) else True)
 
 
-def or_withdraw(manager: LeaseManager, command: Acquire, limits: Limits, call: Call[T]) -> Call[T]:
+def or_withdraw[T](
+    manager: LeaseManager, command: Acquire, limits: Limits, call: Call[T]
+) -> Call[T]:
     """Runs a low-level acquire as an :class:`Attempt`. The client does not see its lease end."""
     return Attempt(manager, command, limits).run(call, resends_early=False)

@@ -3,8 +3,6 @@
 If it were released, the next holder would read the old rows and overwrite those writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import math

@@ -1,7 +1,5 @@
 """When the wait for a lock ends."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable
 

@@ -1,10 +1,8 @@
 """Locks, semaphores and the watch on their holders, without I/O. They are ordinary leases."""
 
-from __future__ import annotations
-
 import logging
 import math
-from typing import Callable
+from collections.abc import Callable
 
 from tenure import clock
 from tenure._internal.call import operations

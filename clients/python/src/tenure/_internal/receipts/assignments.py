@@ -1,9 +1,8 @@
 """Reports changes to the attributes of SQLAlchemy entities, for which a session has no event."""
 
-from __future__ import annotations
-
 import weakref
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 from sqlalchemy import event, inspect
 from sqlalchemy.orm import InstanceState, InstrumentedAttribute, Session

@@ -3,8 +3,6 @@
 Only SQLAlchemy's public attributes and events are used.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any, NoReturn

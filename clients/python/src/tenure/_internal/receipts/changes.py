@@ -1,7 +1,5 @@
 """Lists the changes that are pending in a SQLAlchemy session, without a flush."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from sqlalchemy import inspect

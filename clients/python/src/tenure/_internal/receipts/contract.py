@@ -3,15 +3,12 @@
 An *effect* is a further row in that table, under a random scope that is deleted at the end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
-import sys
 import time
-from collections.abc import Awaitable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Callable
+from typing import Any
 
 from tenure._internal.receipts import drivers, protocol
 from tenure._internal.receipts.database import Database
@@ -95,12 +92,9 @@ async def _error_of(work: Awaitable[object]) -> Exception | None:
 
 
 async def _within(seconds: float, work: Awaitable[object]) -> None:
-    if sys.version_info < (3, 11):
-        await asyncio.wait_for(work, seconds)
-    else:
-        # This stays in the task, where a library may keep its open transaction.
-        async with asyncio.timeout(seconds):
-            await work
+    # This stays in the task, where a library may keep its open transaction.
+    async with asyncio.timeout(seconds):
+        await work
 
 
 async def _nothing(_: Any) -> None:

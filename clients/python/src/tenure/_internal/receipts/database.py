@@ -3,20 +3,16 @@
 The protocol is written once, as coroutines. With a blocking adapter they never suspend.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import math
-from collections.abc import Coroutine, Mapping
-from typing import Any, Callable, NamedTuple, TypeVar, cast
+from collections.abc import Callable, Coroutine, Mapping
+from typing import Any, NamedTuple, cast
 
 from tenure._internal.receipts.dialects import Fault, dialect_of
 from tenure._internal.receipts.open_transaction import is_own_statement
 from tenure.errors import InvalidArgument, ReceiptError
 from tenure.receipts.adapter import Adapter, AsyncAdapter
-
-T = TypeVar("T")
 
 log = logging.getLogger("tenure")
 
@@ -41,7 +37,7 @@ class Database:
         self.dialect = dialect_of(adapter.dialect)
         self.is_joined = isinstance(adapter, Adapter) and adapter.in_transaction()
 
-    async def transaction(self, work: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
+    async def transaction[T](self, work: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
         if isinstance(self.adapter, AsyncAdapter):
             return await self.adapter.transaction(work)
         return self.adapter.transaction(lambda tx: run_blocking(work(tx)))
@@ -150,7 +146,7 @@ def warn_of_other_database(name: str) -> None:
     )
 
 
-def run_blocking(work: Coroutine[Any, Any, T]) -> T:
+def run_blocking[T](work: Coroutine[Any, Any, T]) -> T:
     try:
         work.send(None)
     except StopIteration as done:

@@ -1,8 +1,6 @@
 """The statements and error codes of each database. All clients share them: see the manual's page
 on the receipt protocol."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Mapping, Sequence

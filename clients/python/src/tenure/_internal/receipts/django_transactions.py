@@ -1,9 +1,8 @@
 """Follows the ``atomic`` blocks of Django, with an execute wrapper and ``on_commit``."""
 
-from __future__ import annotations
-
 import weakref
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 from django.conf import settings
 from django.core.signals import request_finished

@@ -1,12 +1,10 @@
 """Finds the adapter for a user's database object. A library is imported only if it is in use."""
 
-from __future__ import annotations
-
 import functools
 import importlib
 import sys
-from collections.abc import Awaitable, Coroutine, Sequence
-from typing import Any, Callable, TypeVar
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from typing import Any
 
 from tenure._internal.receipts import endings
 from tenure._internal.receipts.database import Database, run_blocking
@@ -14,8 +12,7 @@ from tenure._internal.receipts.request import OpenRequest, open_request
 from tenure.errors import InvalidArgument
 from tenure.receipts.adapter import Adapter, AsyncAdapter, Rows
 
-T = TypeVar("T")
-Work = Callable[[Database], Coroutine[Any, Any, T]]
+type Work[T] = Callable[[Database], Coroutine[Any, Any, T]]
 
 _ASYNC_ALCHEMY = "sqlalchemy.ext.asyncio"
 
@@ -31,13 +28,13 @@ def _is(db: object, module: str, *classes: str) -> bool:
     return any(isinstance(db, getattr(loaded, name, ())) for name in classes)
 
 
-def run(db: Any, work: Work[T]) -> T:
+def run[T](db: Any, work: Work[T]) -> T:
     value = _run(db, work)
     endings.wait()
     return value
 
 
-def _run(db: Any, work: Work[T]) -> T:
+def _run[T](db: Any, work: Work[T]) -> T:
     if _is(db, "sqlalchemy", "Engine", "Connection") or _is(
         db, "sqlalchemy.orm", "Session", "scoped_session"
     ):
@@ -62,7 +59,7 @@ def _run(db: Any, work: Work[T]) -> T:
     return run_blocking(work(Database(db)))
 
 
-async def arun(db: Any, work: Work[T], *, is_owned: bool = False) -> T:
+async def arun[T](db: Any, work: Work[T], *, is_owned: bool = False) -> T:
     """``is_owned`` means that Tenure has checked ``db`` out, so that it ends with the body."""
     request = open_request()
     if request is not None and request.is_handle(db) and not _is_blocking(db):
@@ -73,7 +70,7 @@ async def arun(db: Any, work: Work[T], *, is_owned: bool = False) -> T:
     return value
 
 
-async def _arun(db: Any, work: Work[T], is_owned: bool, request: OpenRequest | None) -> T:
+async def _arun[T](db: Any, work: Work[T], is_owned: bool, request: OpenRequest | None) -> T:
     """``request`` is the one whose transaction ``db`` is."""
     is_nested = request is not None
     if request is not None and isinstance(request.adapter, AsyncAdapter):
@@ -118,7 +115,7 @@ def _checks_out(db: object) -> bool:
     )
 
 
-async def arun_from(source: Any, work: Work[T]) -> T:
+async def arun_from[T](source: Any, work: Work[T]) -> T:
     """As :func:`arun`. ``source`` may also be a function that checks a connection out."""
     if _is(getattr(source, "__self__", None), "sqlalchemy", "Engine"):
         source = source.__self__
@@ -174,7 +171,7 @@ class _Savepoint(AsyncAdapter):
         self._tx, self._outer = tx, outer
         self.dialect, self.placeholder = outer.dialect, outer.placeholder
 
-    async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
+    async def transaction[T](self, fn: Callable[[Any], Awaitable[T]]) -> T:
         savepoint = f"SAVEPOINT tenure_{id(self)}"
         await self.query(self._tx, savepoint, [])
         try:

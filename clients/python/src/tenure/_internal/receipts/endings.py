@@ -4,8 +4,6 @@ The process may exit or freeze right after its commit, as in RQ and on AWS Lambd
 not stored by then would let its action write again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

@@ -1,12 +1,11 @@
 """Runs a function right after the application has imported a module."""
 
-from __future__ import annotations
-
 import importlib.util
 import sys
+from collections.abc import Callable
 from importlib.machinery import ModuleSpec
 from types import ModuleType
-from typing import Any, Callable
+from typing import Any
 
 
 def after_import(name: str, callback: Callable[[], None]) -> None:

@@ -1,7 +1,5 @@
 """The isolation level of a receipt's transaction."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tenure._internal.receipts.database import Database

@@ -1,8 +1,6 @@
 """The receipts of one lease, which decide whether its record may be completed."""
 
-from __future__ import annotations
-
-from typing import Callable
+from collections.abc import Callable
 
 from tenure._internal.call import unpatched
 from tenure.errors import InvalidArgument, ReceiptError

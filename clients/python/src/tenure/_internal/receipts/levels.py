@@ -1,7 +1,5 @@
 """The isolation levels, and their order."""
 
-from __future__ import annotations
-
 from tenure.errors import InvalidArgument
 
 LEVELS = ("read committed", "repeatable read", "serializable")

@@ -4,11 +4,10 @@
 after the rollback: outside of any transaction, or in that of the connection's next user.
 """
 
-from __future__ import annotations
-
 import asyncio
+from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, Callable
+from typing import Any
 
 from tenure.errors import ReceiptError
 from tenure.receipts.adapter import awaited

@@ -3,15 +3,13 @@
 A *block* is the body of a ``lock``, or one run of an action.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import threading
 import weakref
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from contextvars import ContextVar
-from typing import Any, Callable, Protocol
+from typing import Any, Protocol
 
 from tenure import clock
 from tenure._internal.receipts import endings

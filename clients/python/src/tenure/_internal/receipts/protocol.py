@@ -1,7 +1,5 @@
 """One transaction with a receipt: claim, body, store, commit."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
@@ -11,9 +9,9 @@ import math
 import os
 import re
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 from tenure._internal.call.operations import check_size
 from tenure._internal.receipts.database import Database, run_blocking

@@ -1,7 +1,5 @@
 """Finds objects in the variables of the running functions."""
 
-from __future__ import annotations
-
 import inspect
 import itertools
 from collections.abc import Iterator

@@ -1,11 +1,9 @@
 """The transaction of a whole request, as the code in its handler sees it."""
 
-from __future__ import annotations
-
 import contextlib
-from collections.abc import Awaitable, Container, Iterator
+from collections.abc import Awaitable, Callable, Container, Iterator
 from contextvars import ContextVar
-from typing import Any, Callable, NoReturn
+from typing import Any, NoReturn
 
 from tenure._internal.receipts.ledger import Ledger
 from tenure._internal.receipts.open_transaction import Block, OpenTransaction

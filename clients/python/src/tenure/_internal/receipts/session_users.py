@@ -5,8 +5,6 @@ no event for reading an attribute or for ``Session.delete``. So the only sign th
 the session of a dependency may be a variable that refers to the session or to one of its entities.
 """
 
-from __future__ import annotations
-
 import threading
 import weakref
 from typing import NamedTuple

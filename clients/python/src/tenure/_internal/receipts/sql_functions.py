@@ -1,8 +1,6 @@
 """The words that may precede a parenthesis in a query that writes nothing: keywords, and the
 built-in functions of PostgreSQL, MySQL and SQLite."""
 
-from __future__ import annotations
-
 import re
 
 _WORDS = """

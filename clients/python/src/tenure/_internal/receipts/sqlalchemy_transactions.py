@@ -3,14 +3,12 @@
 A bare connection has no event after its commit, so it is followed only in a receipt.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import threading
 import weakref
-from collections.abc import Hashable
-from typing import Any, Callable
+from collections.abc import Callable, Hashable
+from typing import Any
 
 from sqlalchemy import event
 from sqlalchemy.engine import ExceptionContext

@@ -9,8 +9,6 @@ more than 100 loaded entities, streams a result, or belongs to another thread or
 its transactions if it runs ``SET``. A plain JSON value is not reloaded either.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import weakref

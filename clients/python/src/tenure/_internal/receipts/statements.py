@@ -1,7 +1,5 @@
 """Tells from the text of a SQL statement what it does to its transaction."""
 
-from __future__ import annotations
-
 import enum
 import functools
 import re

@@ -1,7 +1,5 @@
 """Follows what a handler has left uncommitted in a session of its request's transaction."""
 
-from __future__ import annotations
-
 from sqlalchemy import event
 from sqlalchemy.orm import ORMExecuteState, Session, SessionTransaction
 

@@ -1,7 +1,5 @@
 """Finds the open transactions around the running code."""
 
-from __future__ import annotations
-
 import functools
 import importlib
 import sys

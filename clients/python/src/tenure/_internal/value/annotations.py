@@ -1,31 +1,26 @@
-"""Inspects functions whose annotations may name what only a type checker imports. From Python 3.14
-on, ``__annotations__`` and ``inspect.signature`` evaluate them all."""
-
-from __future__ import annotations
+"""Inspects functions whose annotations may name what only a type checker imports.
+``__annotations__`` and ``inspect.signature`` would evaluate them all."""
 
 import inspect
-import sys
-from typing import Any, Callable
+from annotationlib import Format, get_annotations
+from collections.abc import Callable
+from typing import Any
 
-if sys.version_info >= (3, 14):
-    from annotationlib import Format, get_annotations
+from tenure._internal.value.interrupts import is_interrupt
 
-    def signature(function: Callable[..., Any]) -> inspect.Signature:
-        return inspect.signature(function, annotation_format=Format.STRING)
 
-    def return_annotation(function: Callable[..., Any]) -> Any:
-        try:
-            return (getattr(function, "__annotations__", None) or {}).get("return")
-        except Exception:  # noqa: BLE001 - an annotation is any expression
-            return get_annotations(function, format=Format.FORWARDREF).get("return")
+def signature(function: Callable[..., Any]) -> inspect.Signature:
+    return inspect.signature(function, annotation_format=Format.STRING)
 
-else:
 
-    def signature(function: Callable[..., Any]) -> inspect.Signature:
-        return inspect.signature(function)
-
-    def return_annotation(function: Callable[..., Any]) -> Any:
+def return_annotation(function: Callable[..., Any]) -> Any:
+    try:
         return (getattr(function, "__annotations__", None) or {}).get("return")
+    except Exception as error:
+        # An annotation is any expression.
+        if is_interrupt(error):
+            raise
+        return get_annotations(function, format=Format.FORWARDREF).get("return")
 
 
 def parameters_of(function: Callable[..., Any]) -> set[str]:

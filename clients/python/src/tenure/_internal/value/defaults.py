@@ -3,8 +3,6 @@
 `crates/api/tests/defaults.json` is the table. A test keeps this file equal to it.
 """
 
-from __future__ import annotations
-
 LEASE = 30.0
 """How long a holder is protected without a heartbeat."""
 LEASE_MIN = 0.002

@@ -1,16 +1,13 @@
 """Makes frozen dataclasses quick to create. One ``once`` creates ten of them."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import inspect
-from typing import Any, TypeVar
+from annotationlib import Format
+from typing import Any
 
-T = TypeVar("T")
 
-
-def quick_init(cls: type[T]) -> type[T]:
+def quick_init[T](cls: type[T]) -> type[T]:
     """Replaces the ``__init__`` of a frozen dataclass with one that has the same signature.
 
     The standard one calls ``object.__setattr__`` for each field. This one writes to the instance's
@@ -18,7 +15,7 @@ def quick_init(cls: type[T]) -> type[T]:
     """
     kind: Any = cls
     standard = kind.__init__
-    parameters = inspect.signature(standard).parameters
+    parameters = inspect.signature(standard, annotation_format=Format.FORWARDREF).parameters
     lines = [f"def __init__({', '.join(parameters)}):", "    _values = self.__dict__"]
     names: dict[str, Any] = {"__name__": cls.__module__}
     for field in dataclasses.fields(kind):

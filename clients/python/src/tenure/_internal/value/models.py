@@ -4,8 +4,6 @@ A *record* (a dataclass, or a class of attrs) is stored field by field. A *model
 protobuf) has its own JSON.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import importlib
@@ -63,7 +61,7 @@ def takes_own_fields(kind: Any) -> bool:
     alias, it may want something else."""
     try:
         signature(kind).bind(**{one.argument: 0 for one in fields(kind) if one.argument})
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return not any(one.is_converted for one in fields(kind))
 

@@ -7,8 +7,6 @@ each key, or one for all: "s" (text) or "j" (the JSON of a number, a bool or Non
 a scalar is ``[name of its class]``.
 """
 
-from __future__ import annotations
-
 import enum
 import itertools
 import json
@@ -81,10 +79,10 @@ def walk(value: Any) -> Any:
     # The encoder takes these for their base classes, so only a duplicate would fail.
     if isinstance(value, enum.Enum) or (isinstance(value, tuple) and hasattr(value, "_fields")):
         raise _refusal(type(value))
-    if not isinstance(value, (list, tuple, dict)):
+    if not isinstance(value, (list, tuple, dict, frozendict)):
         return [type(value).__name__] if isinstance(value, _SCALARS) else 0
     kind = "l" if isinstance(value, list) else "t"
-    if isinstance(value, dict):
+    if isinstance(value, (dict, frozendict)):
         kind = (
             "".join(_shortened(["s" if type(key) is str else _kind(key) for key in value])) or "s"
         )

@@ -1,7 +1,5 @@
 """Converts values of named types to plain JSON values, and back."""
 
-from __future__ import annotations
-
 import base64
 import collections.abc
 import contextlib
@@ -14,11 +12,12 @@ import re
 import sys
 import types
 import typing
+from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from fractions import Fraction
 from pathlib import PurePath
-from typing import Any, Callable, Literal, Union, cast, get_args, get_origin
+from typing import Any, Literal, Union, cast, get_args, get_origin
 from uuid import UUID
 
 from tenure._internal.value import models
@@ -27,7 +26,6 @@ from tenure._internal.value.annotations import return_annotation
 _NONE = type(None)
 ATOMS = frozenset([str, int, float, bool, _NONE])
 """The exact types that are their own plain form."""
-_UNIONS = (Union, getattr(types, "UnionType", Union))
 _LISTS = (
     list,
     collections.abc.Sequence,
@@ -51,6 +49,7 @@ _NAMED = (
     *_TEXTS,
     timedelta,
     collections.deque,
+    frozendict,
     tuple,
     enum.Enum,
     Decimal,
@@ -86,7 +85,7 @@ def return_type(action: Callable[..., Any]) -> Any:
 
 def item_type(kind: Any) -> Any:
     """The type of the items of a list, which may be optional."""
-    if get_origin(kind) in _UNIONS:
+    if get_origin(kind) is Union:
         kind = next(one for one in get_args(kind) if one is not _NONE)
     return next(iter(get_args(kind)), Any)
 
@@ -123,7 +122,7 @@ def dump(value: Any) -> Any:
         return value
     if isinstance(value, (list, tuple, set, frozenset, collections.deque)):
         return [dump(item) for item in value]
-    if isinstance(value, dict):
+    if isinstance(value, (dict, frozendict)):
         return {dump(key): dump(item) for key, item in value.items()}
     if isinstance(value, (Decimal, UUID, *_TEXTS)):
         return str(value)
@@ -179,7 +178,7 @@ def load(kind: Any, data: Any) -> Any:
         return load(_bound(origin.__value__, origin.__type_params__, arguments), data)
     if kind in (object, typing.Final) or isinstance(kind, typing.TypeVar):
         return data
-    if origin in _UNIONS or origin is Literal:
+    if origin is Union or origin is Literal:
         return _one_of(origin, arguments, data)
     if origin in (*_LISTS, *_SETS):
         items = [load(arguments[0] if arguments else Any, item) for item in _of(list, data)]
@@ -190,6 +189,8 @@ def load(kind: Any, data: Any) -> Any:
         is_open = not arguments or arguments[-1] is ...
         kinds = (arguments[:1] or (Any,)) * len(data) if is_open else arguments
         return tuple(_each(kinds, data))
+    if origin is frozendict:
+        return frozendict(load(types.GenericAlias(dict, arguments), data))
     if origin in _DICTS:
         keys, values = arguments or (Any, Any)
         return {_key(keys, key): load(values, item) for key, item in _of(dict, data).items()}
@@ -209,7 +210,7 @@ def _instance(kind: Any, arguments: tuple[Any, ...], data: Any) -> Any:
         return kind.fromisoformat(_iso(_of(str, data)))
     if kind in (bytes, bytearray):
         return kind(base64.b64decode(_of(str, data), validate=True))
-    if isinstance(kind, enum.EnumMeta):
+    if isinstance(kind, enum.EnumType):
         return kind(data)
     if kind is timedelta:
         return _duration(_of(str, data))
@@ -247,7 +248,7 @@ def _has_form(value: Any, data: Any) -> bool:
     """Whether ``data`` is the plain form of a value."""
     try:
         plain = json.loads(json.dumps(dump(value)))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     if isinstance(value, (set, frozenset)) and isinstance(data, list):
         return sorted(plain, key=repr) == sorted(data, key=repr)
@@ -270,7 +271,7 @@ def _one_of(origin: Any, choices: tuple[Any, ...], data: Any) -> Any:
     for choice in choices:
         try:
             value = choice if origin is Literal else load(choice, data)
-        except (TypeError, ValueError, ArithmeticError):
+        except TypeError, ValueError, ArithmeticError:
             continue
         if is_optional and data is not None:
             return value
@@ -292,7 +293,7 @@ def _each(kinds: typing.Sequence[Any], data: Any) -> list[Any]:
 def _key(kind: Any, text: str) -> Any:
     try:
         return load(kind, text)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return load(kind, json.loads(text))
 
 
@@ -303,7 +304,7 @@ def _of(kind: type, data: Any) -> Any:
 
 
 def _iso(text: str) -> str:
-    """RFC 3339 in the form that Python 3.9 reads."""
+    """RFC 3339 for ``fromisoformat``, which would drop nanoseconds and refuse a small z."""
 
     def microseconds(fraction: re.Match[str]) -> str:
         if fraction[1][6:].strip("0"):

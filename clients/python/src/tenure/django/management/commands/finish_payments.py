@@ -1,7 +1,5 @@
 """``manage.py finish_payments``."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 
