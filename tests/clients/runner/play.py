@@ -66,7 +66,8 @@ class Play:
 
     def take(self, steps: list[Any]) -> None:
         for step in steps:
-            [(verb, argument)] = step.items() if isinstance(step, dict) else [(step, {})]
+            action: dict[str, Any] = step if isinstance(step, dict) else {step: {}}
+            [(verb, argument)] = action.items()
             self.inbox.story.append((f"- {verb}", argument))
             getattr(self, f"do_{verb}")(argument)
 

@@ -88,7 +88,8 @@ class Stage:
             "tenure": self.binary,
             "rust_driver": os.environ.get("TENURE_RUST_DRIVER", beside),
         }
-        command = self.commands.get(subject, SUBJECTS[subject]["command"])
+        usual: str = SUBJECTS[subject]["command"]
+        command = self.commands.get(subject, usual)
         return [word.format(**places) for word in shlex.split(command)]
 
     def driver(self, subject: str, cluster: Cluster) -> Driver:
