@@ -93,8 +93,8 @@ final class Holding {
     if (Thread.currentThread().equals(jobThread)) {
       return extend(atMost, Options.defaults());
     }
-    // ShedLock's keep-alive stops silently after an exception, and after a call that outlasts the
-    // lock. It also cannot unlock during a call.
+    // ShedLock's keep-alive stops after a call that outlasts the lock, and in 7.9 also after an
+    // exception. It cannot unlock during a call.
     try {
       return extend(atMost, BRIEFLY);
     } catch (TenureException e) {

@@ -40,18 +40,25 @@ final class KeepAliveTest {
 
   /** Renews every 20 ms, because the cluster's clock moves only when a test moves it. */
   private static final class Renewals extends ScheduledThreadPoolExecutor {
-    volatile ScheduledFuture<?> schedule;
+    private volatile ScheduledFuture<?> next;
 
     Renewals() {
       super(1);
     }
 
     @Override
-    public ScheduledFuture<?> scheduleAtFixedRate(
-        Runnable task, long delay, long period, TimeUnit unit) {
-      assertThat(unit.toMillis(period)).isEqualTo(AT_MOST.toMillis() / 2);
-      schedule = super.scheduleAtFixedRate(task, 20, 20, TimeUnit.MILLISECONDS);
-      return schedule;
+    public ScheduledFuture<?> schedule(Runnable task, long delay, TimeUnit unit) {
+      // ShedLock subtracts the time that the last request took.
+      Duration half = AT_MOST.dividedBy(2);
+      assertThat(Duration.ofMillis(unit.toMillis(delay))).isBetween(half.minusMinutes(1), half);
+      next = super.schedule(task, 20, TimeUnit.MILLISECONDS);
+      return next;
+    }
+
+    /** A renewal schedules the next before it is done. */
+    boolean hasStopped() {
+      ScheduledFuture<?> last = next;
+      return last.isDone() && last == next;
     }
   }
 
@@ -218,7 +225,7 @@ final class KeepAliveTest {
   void aLostLockFailsItsUnlock() {
     SimpleLock lock = keepAlive(locks);
     CLUSTER.advance(AT_MOST.plusSeconds(1));
-    await().forever().until(renewals.schedule::isDone);
+    await().forever().until(renewals::hasStopped);
     long second = rival().orElseThrow().token();
     assertThatThrownBy(lock::unlock).isInstanceOf(IllegalStateException.class);
     assertThat(record().token()).isEqualTo(second);

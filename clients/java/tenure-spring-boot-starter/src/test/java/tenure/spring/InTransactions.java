@@ -29,7 +29,8 @@ abstract class InTransactions extends InStore {
     if (setup.equals("mariadb")) {
       String port = System.getenv("TENURE_TEST_MYSQL_PORT");
       database =
-          new DriverManagerDataSource("jdbc:mariadb://127.0.0.1:" + port + "/tenure", "tenure", "");
+          new DriverManagerDataSource(
+              "jdbc:mariadb://127.0.0.1:" + port + "/tenure?sslMode=disable", "tenure", "");
       db = new JdbcTemplate(database);
       db.execute(Receipts.schema("mysql"));
       db.execute("create table if not exists purchase (name varchar(64), cents int, key (name))");

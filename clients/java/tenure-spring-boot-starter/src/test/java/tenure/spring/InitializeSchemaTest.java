@@ -55,7 +55,7 @@ final class InitializeSchemaTest {
         System.getenv(
             dialect.equals("mariadb") ? "TENURE_TEST_MYSQL_PORT" : "TENURE_TEST_POSTGRESQL_PORT");
     return new DriverManagerDataSource(
-        "jdbc:" + dialect + "://127.0.0.1:" + port + "/tenure?user=tenure");
+        "jdbc:" + dialect + "://127.0.0.1:" + port + "/tenure?user=tenure&sslMode=disable");
   }
 
   private ApplicationContextRunner initializing(DataSource database) throws Exception {

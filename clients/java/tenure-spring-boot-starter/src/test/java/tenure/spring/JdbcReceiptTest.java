@@ -71,7 +71,7 @@ final class JdbcReceiptTest {
     String port = System.getenv("TENURE_TEST_" + server + "_PORT");
     database =
         new DriverManagerDataSource(
-            "jdbc:" + dialect + "://127.0.0.1:" + port + "/tenure", "tenure", "");
+            "jdbc:" + dialect + "://127.0.0.1:" + port + "/tenure?sslMode=disable", "tenure", "");
     db = new JdbcTemplate(database);
     db.execute(Receipts.schema(dialect));
     db.execute("create table if not exists notes (id varchar(64))");

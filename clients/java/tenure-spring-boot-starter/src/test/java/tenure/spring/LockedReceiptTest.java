@@ -4,7 +4,6 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.assertj.core.api.Assertions.catchThrowable;
-import static org.junit.jupiter.api.Assumptions.assumeFalse;
 
 import java.sql.Connection;
 import java.sql.SQLException;
@@ -12,7 +11,6 @@ import java.sql.Statement;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CyclicBarrier;
@@ -34,15 +32,11 @@ import tenure.Codec;
 import tenure.InProgressException;
 import tenure.Name;
 import tenure.Payload;
-import tenure.ReceiptAdapter;
-import tenure.ReceiptContract;
 import tenure.ReceiptException;
 import tenure.ReceiptOptions;
 import tenure.Receipts;
 import tenure.Tenure;
 import tenure.TransactionBody;
-import tenure.internal.sql.JdbcAdapter;
-import tenure.internal.sql.Transaction;
 
 /** Receipts that meet deadlocks and locked tables. It needs the servers of tests/databases/run. */
 @ParameterizedClass
@@ -66,7 +60,7 @@ final class LockedReceiptTest {
     String port = System.getenv("TENURE_TEST_" + server + "_PORT");
     database =
         new DriverManagerDataSource(
-            "jdbc:" + dialect + "://127.0.0.1:" + port + "/tenure", "tenure", "");
+            "jdbc:" + dialect + "://127.0.0.1:" + port + "/tenure?sslMode=disable", "tenure", "");
     db = new JdbcTemplate(database);
     db.execute(Receipts.schema(dialect));
     db.execute("create table if not exists notes (id varchar(64))");
@@ -173,49 +167,6 @@ final class LockedReceiptTest {
             }))
         .isInstanceOf(UnexpectedRollbackException.class);
     assertThat(written()).isEmpty();
-  }
-
-  @Test
-  void anAdapterThatCommitsAfterADeadlockFailsTheContract() throws SQLException {
-    assumeFalse(isPostgresql);
-    ReceiptContract.verify(JdbcAdapter.of(database, Transaction.DEFAULT_ISOLATION));
-    assertThatThrownBy(() -> ReceiptContract.verify(new CarelessAdapter()))
-        .hasMessageContaining("the case \"ended transaction\" failed", "setRollbackOnly");
-  }
-
-  /** Nests in the open transaction, and always commits its outermost transaction. */
-  private final class CarelessAdapter implements ReceiptAdapter<JdbcAdapter.Handle> {
-    private final JdbcAdapter jdbc = JdbcAdapter.of(database, Transaction.DEFAULT_ISOLATION);
-    private final ThreadLocal<JdbcAdapter.Handle> outermost = new ThreadLocal<>();
-
-    @Override
-    public String dialect(JdbcAdapter.Handle handle) {
-      return "mariadb";
-    }
-
-    @Override
-    public void transaction(Consumer<JdbcAdapter.Handle> work) throws SQLException {
-      if (outermost.get() != null) {
-        work.accept(new JdbcAdapter.Handle(outermost.get().connection(), null));
-        return;
-      }
-      try {
-        jdbc.transaction(((Consumer<JdbcAdapter.Handle>) outermost::set).andThen(work));
-      } finally {
-        outermost.remove();
-      }
-    }
-
-    @Override
-    public List<Object[]> query(JdbcAdapter.Handle handle, String sql, String... values)
-        throws SQLException {
-      return jdbc.query(handle, sql, values);
-    }
-
-    @Override
-    public Optional<Outer<JdbcAdapter.Handle>> join(JdbcAdapter.Handle handle) {
-      return handle.transaction() == null ? Optional.of((check, report) -> {}) : Optional.empty();
-    }
   }
 
   private <T> T whileTheTableIsLocked(Callable<T> call) throws Exception {

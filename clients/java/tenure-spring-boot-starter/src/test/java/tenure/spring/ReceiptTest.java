@@ -153,7 +153,7 @@ final class ReceiptTest {
   @Nested
   @TestPropertySource(
       properties =
-          "spring.datasource.url=jdbc:mariadb://127.0.0.1:${TENURE_TEST_MYSQL_PORT}/tenure")
+          "spring.datasource.url=jdbc:mariadb://127.0.0.1:${TENURE_TEST_MYSQL_PORT}/tenure?sslMode=disable")
   final class OnMariadb extends Cases {
     OnMariadb() {
       super("mysql");

@@ -88,7 +88,7 @@ public final class Databases {
         "//127.0.0.1:%s/%s?user=%s"
             .formatted(database.text("port"), database.text("name"), database.text("user"));
     if (database.text("dialect").equals("mysql")) {
-      return new MariaDbDataSource("jdbc:mariadb:" + address);
+      return new MariaDbDataSource("jdbc:mariadb:" + address + "&sslMode=disable");
     }
     PGSimpleDataSource source = new PGSimpleDataSource();
     source.setURL("jdbc:postgresql:" + address + "&sslmode=disable");
