@@ -462,7 +462,9 @@ final class Exchange implements AsyncListener {
     }
     if (wasAsync) {
       // Tomcat reports the end of an asynchronous request before it dispatches to the page.
-      CompletableFuture.delayedExecutor(1, TimeUnit.SECONDS).execute(this::concludeWithoutPage);
+      // The default executor is the common pool, which a program can fill.
+      CompletableFuture.delayedExecutor(1, TimeUnit.SECONDS, Thread::startVirtualThread)
+          .execute(this::concludeWithoutPage);
     } else {
       concludeWithoutPage();
     }

@@ -8,7 +8,10 @@ import static org.springframework.test.web.servlet.request.MockMvcRequestBuilder
 import example.shop.Handlers;
 import example.shop.Payments;
 import io.micrometer.core.instrument.MeterRegistry;
+import jakarta.servlet.AsyncContext;
 import jakarta.servlet.FilterChain;
+import jakarta.servlet.ServletRequestEvent;
+import jakarta.servlet.http.HttpServletResponse;
 import jakarta.servlet.http.HttpServletResponseWrapper;
 import java.io.IOException;
 import java.net.URI;
@@ -21,6 +24,9 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
@@ -210,6 +216,37 @@ final class FilterTest extends InShop {
     }
     assertThat(state(name)).isEqualTo(State.COMPLETE);
     assertThat(handlers.runs).hasValue(1);
+  }
+
+  @Test
+  void anAsynchronousErrorWithoutAPageIsRecordedWhileTheCommonPoolIsFull() throws Exception {
+    var request = new MockHttpServletRequest("POST", "/payments/status");
+    request.addHeader("Idempotency-Key", key);
+    request.setAttribute("account", "ada");
+    request.setAsyncSupported(true);
+    var event = new ServletRequestEvent(request.getServletContext(), request);
+    filter.requestInitialized(event);
+    filter.doFilter(
+        request,
+        new MockHttpServletResponse(),
+        (seen, response) -> {
+          AsyncContext context = seen.startAsync(seen, response);
+          ((HttpServletResponse) response).sendError(409);
+          context.complete();
+        });
+    assertThat(state(name)).isEqualTo(State.HELD);
+    // CompletableFuture may raise the parallelism at its first use.
+    int tasks = ForkJoinPool.getCommonPoolParallelism() + 2;
+    Semaphore done = new Semaphore(0);
+    try {
+      for (int task = 0; task < tasks; task++) {
+        CompletableFuture.runAsync(done::acquireUninterruptibly);
+      }
+      filter.requestDestroyed(event);
+      await().until(() -> state(name) == State.COMPLETE);
+    } finally {
+      done.release(tasks);
+    }
   }
 
   @Test
