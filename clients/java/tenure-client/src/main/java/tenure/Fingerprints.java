@@ -185,7 +185,7 @@ public final class Fingerprints {
     return integer.toString();
   }
 
-  /** As ECMAScript writes it. {@code Double.toString} is not always the shortest before Java 19. */
+  /** As ECMAScript writes it. */
   private static String number(double number) {
     BigDecimal shortest = shortest(number).stripTrailingZeros();
     int exponent = shortest.precision() - shortest.scale() - 1;
@@ -198,15 +198,9 @@ public final class Fingerprints {
   }
 
   private static BigDecimal shortest(double number) {
-    BigDecimal exact = new BigDecimal(number);
-    for (int digits = 1; ; digits++) {
-      // At a power of two, the nearest decimal may read back as another double, and the next not.
-      for (RoundingMode mode : List.of(RoundingMode.HALF_EVEN, RoundingMode.UP)) {
-        BigDecimal rounded = exact.round(new MathContext(digits, mode));
-        if (Double.parseDouble(rounded.toString()) == number) {
-          return rounded;
-        }
-      }
-    }
+    // Double.toString is the shortest of at least two digits: 4.9E-324, where 5e-324 would do.
+    BigDecimal written = BigDecimal.valueOf(number);
+    BigDecimal oneDigit = written.round(new MathContext(1, RoundingMode.HALF_EVEN));
+    return oneDigit.doubleValue() == number ? oneDigit : written;
   }
 }

@@ -97,7 +97,7 @@ final class Heartbeats {
                 Level.DEBUG,
                 () ->
                     "no heartbeat for " + name.scope() + ": " + Futures.unwrap(error).getMessage());
-            schedule(Math.max(5 * Time.MS, Math.min(50 * Time.MS, length / 10)));
+            schedule(Math.clamp(length / 10, 5 * Time.MS, 50 * Time.MS));
           }
         });
   }

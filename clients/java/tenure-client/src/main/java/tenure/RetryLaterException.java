@@ -31,7 +31,7 @@ public final class RetryLaterException extends RuntimeException {
         obstacle instanceof InProgressException held && !held.inProgress().expired()
             ? held.inProgress().retryAfter()
             : DELAY_MAX;
-    long nanos = Math.max(DELAY_MIN.toNanos(), Math.min(DELAY_MAX.toNanos(), delay.toNanos()));
+    long nanos = Math.clamp(delay.toNanos(), DELAY_MIN.toNanos(), DELAY_MAX.toNanos());
     return new RetryLaterException(Duration.ofNanos(nanos), obstacle);
   }
 

@@ -92,7 +92,7 @@ class LeaderChangeTest {
     assertThatCode(() -> tenure.release(NAME, 7)).doesNotThrowAnyException();
   }
 
-  /** Before Java 21, each of the JDK's clients keeps its thread until a garbage collection. */
+  /** Each of the JDK's clients starts a thread. */
   @Test
   void leaderChangesLeaveFewThreadsBehind() throws InterruptedException {
     Set<Thread> earlier = selectors();

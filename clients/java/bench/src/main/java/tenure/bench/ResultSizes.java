@@ -114,7 +114,7 @@ final class ResultSizes {
 
   private static <T> List<T> listOf(IntFunction<T> item, int bytes) {
     List<T> items = new ArrayList<>();
-    for (int left = bytes; left > 0; left -= sizeOf(items.get(items.size() - 1)) + 1) {
+    for (int left = bytes; left > 0; left -= sizeOf(items.getLast()) + 1) {
       items.add(item.apply(items.size()));
     }
     return items;

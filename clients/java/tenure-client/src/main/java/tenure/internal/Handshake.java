@@ -36,8 +36,7 @@ final class Handshake {
   /** Returns the HTTP address, or throws why there is none. */
   static String ask(Address address, Settings settings)
       throws IOException, GeneralSecurityException {
-    int timeoutMs =
-        (int) Math.max(1, Math.min(Integer.MAX_VALUE, Time.millis(settings.dialTimeout())));
+    int timeoutMs = Math.clamp(Time.millis(settings.dialTimeout()), 1, Integer.MAX_VALUE);
     try (Socket plain = new Socket()) {
       plain.connect(
           address.ip() == null

@@ -20,8 +20,8 @@ import javax.net.ssl.SSLContext;
  * for its connections: to drop the idle ones, it is replaced. Requests in flight then finish on the
  * previous client, which is closed after the last of them.
  *
- * <p>Before Java 21, only the garbage collector closes a client and ends its thread. So the many
- * exclusive clients are reused and not replaced, and all clients share their worker threads.
+ * <p>Each client starts a thread. So the many exclusive clients are reused and not replaced, and
+ * all clients share their worker threads.
  */
 final class HttpClients {
   /** Each has a thread. Further requests use the shared client. */
@@ -54,7 +54,7 @@ final class HttpClients {
   }
 
   HttpClients(Settings settings, Threads threads) {
-    this(settings, threads, client -> close(client, threads));
+    this(settings, threads, HttpClient::shutdown);
   }
 
   HttpClients(Settings settings, Threads threads, Consumer<HttpClient> closer) {
@@ -197,19 +197,6 @@ final class HttpClients {
   private void closeUnlessBorrowed(HttpClient client) {
     if (!borrowers.containsKey(client)) {
       closer.accept(client);
-    }
-  }
-
-  private static void close(HttpClient client, Threads threads) {
-    // Before Java 21, only the garbage collector closes a client.
-    if (client instanceof AutoCloseable closeable) {
-      threads.send(() -> {
-        try {
-          closeable.close();
-        } catch (Exception error) {
-          throw new IllegalStateException("HttpClient.close declares no exception", error);
-        }
-      });
     }
   }
 }

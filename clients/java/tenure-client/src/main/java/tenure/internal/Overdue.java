@@ -144,7 +144,7 @@ final class Overdue {
   /** Notes how long a response took. A wait says nothing about the cluster's speed. */
   void answered(Pending request, long now) {
     if (!request.isWait) {
-      delay = Math.max(MIN_DELAY, Math.min(MAX_DELAY, (now - request.sentAt) * 3 / 2));
+      delay = Math.clamp((now - request.sentAt) * 3 / 2, MIN_DELAY, MAX_DELAY);
     }
   }
 
@@ -237,7 +237,7 @@ final class Overdue {
   }
 
   private boolean mayAsk(Pending pending, long now) {
-    long gap = Math.max(MIN_GAP, Math.min(MAX_GAP, (now - pending.sentAt) / 6));
+    long gap = Math.clamp((now - pending.sentAt) / 6, MIN_GAP, MAX_GAP);
     boolean isDue = now - askedAt >= gap;
     askedAt = isDue ? now : askedAt;
     pending.lookAt = now + Math.min(gap / 3, PARKED_TICK);

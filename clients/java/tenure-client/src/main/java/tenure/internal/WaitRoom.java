@@ -85,6 +85,6 @@ final class WaitRoom {
     }
     freeRotating--;
     long share = ROUND * rotating / (rotating + queue.size());
-    return new Seat(Math.max(SHORTEST_TURN, Math.min(LONGEST_TURN, share)), true);
+    return new Seat(Math.clamp(share, SHORTEST_TURN, LONGEST_TURN), true);
   }
 }
