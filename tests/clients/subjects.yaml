@@ -97,7 +97,6 @@ java-blocking:
       middleware: the servlet filter is a subject of its own
       released-fingerprint: the client has only the portable one
       fork: a JVM does not fork
-      close-connections: before Java 21, only the garbage collector closes an HttpClient and ends its thread
       call-in-task: *thread-per-call
       lock/share-threads: each of up to 1,024 waiting locks has a thread for its connection
       lazy-body: a function has run when it returns a publisher
