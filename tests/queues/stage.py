@@ -7,10 +7,11 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
+import pytest
 
 import brokers
 from cluster import Cluster
-from consumers import CONSUMERS, HURRIED_SECONDS, SELECTED
+from consumers import CONSUMERS, HURRIED_SECONDS, NAMED, SELECTED
 from harness.processes import Process
 from harness.waiting import wait_for
 from oracle import Oracle
@@ -127,6 +128,8 @@ class Stage:
         """Returns when each lane has a worker that has processed a first order. ``hurried``
         shortens the timeouts after which a message is redelivered, and ``limits_waits`` also the
         one after which RabbitMQ disconnects a consumer. ``edits`` are replacements in a script."""
+        if NAMED and not set(consumers) <= set(NAMED):
+            pytest.skip("TENURE_CONSUMERS omits a consumer of this scenario")
         self.has_fingerprints, self.edits = fingerprints, edits or {}
         self.is_hurried, self.limits_waits = hurried, limits_waits
         self.cluster.start()
