@@ -32,9 +32,9 @@ pub fn preload() -> PathBuf {
 
 fn built(file: &str, package: &str) -> PathBuf {
     let program = std::env::current_exe().unwrap();
-    // Test programs are one directory below the binaries.
-    let directory = program.ancestors().skip(1).find(|directory| !directory.ends_with("deps"));
-    let directory = directory.unwrap();
+    // Cargo puts test programs into `build/PACKAGE/HASH/out`, below the binaries.
+    let is_test = program.parent().unwrap().ends_with("out");
+    let directory = program.ancestors().nth(if is_test { 5 } else { 1 }).unwrap();
     let built = directory.join(file);
     let profile = directory.file_name().unwrap().display();
     assert!(built.exists(), "{file} is missing: cargo build --profile {profile} -p {package}");
