@@ -150,6 +150,34 @@ def test_celery_brings_a_message_back_after_a_hard_time_limit(
             os.killpg(worker.pid, signal.SIGKILL)
 
 
+MASKED = """
+import os, signal, sys, billiard, tenure
+
+def work():
+    with tenure.Client() as client, client.lock("jobs", sys.argv[1]):
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+        os.kill(os.getpid(), signal.SIGTERM)
+
+if sys.argv[1] == "pool":
+    child = billiard.get_context("fork").Process(target=work)
+    child.start()
+    child.join()
+    sys.exit(child.exitcode)
+work()
+"""
+
+
+# Elsewhere the threads keep their mask, which a callback's subprocess would inherit.
+@pytest.mark.parametrize(("process", "status"), [("pool", 0), ("main", -signal.SIGTERM)])
+def test_a_process_of_celerys_pool_can_block_sigterm(
+    tenure_cluster: Cluster, process: str, status: int
+) -> None:
+    environment = {**os.environ, "TENURE_ENDPOINTS": tenure_cluster.endpoints[0]}
+    environment["PYTHONPATH"] = str(EXAMPLES.parent / "src")
+    command = [sys.executable, "-c", MASKED, process]
+    assert subprocess.run(command, env=environment, timeout=PATIENCE).returncode == status
+
+
 def test_kafka(tenure_cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     """One event is sent twice, and the holder of another has died."""
     example = runpy.run_path(str(EXAMPLES / "kafka_orders.py"))
