@@ -22,21 +22,31 @@ const RETRY_AFTER_MS: u64 = 500;
 /// An order. Its receiver confirms it, and begins the cluster only if that succeeds. So an order
 /// whose sender has given up has no effect.
 pub(crate) type Order = oneshot::Sender<()>;
+pub(crate) type Orders = mpsc::Receiver<Order>;
 
 /// Carries orders from the HTTP port to the start of the node.
-#[derive(Debug, Default)]
-pub(crate) struct Creation(Mutex<Option<mpsc::Sender<Order>>>);
+#[derive(Debug)]
+pub(crate) struct Creation {
+    orders: mpsc::Sender<Order>,
+    /// The port opens before the node knows whether it needs an order. An early one waits here.
+    undecided: Mutex<Option<Orders>>,
+}
+
+impl Default for Creation {
+    fn default() -> Self {
+        let (orders, receiver) = mpsc::channel(1);
+        Self { orders, undecided: Mutex::new(Some(receiver)) }
+    }
+}
 
 impl Creation {
-    /// The node waits for an order until the receiver is dropped.
-    pub(crate) fn await_orders(&self) -> mpsc::Receiver<Order> {
-        let (sender, orders) = mpsc::channel(1);
-        *self.0.lock() = Some(sender);
-        orders
+    /// Refuses all orders, unless one `is_needed`. Then the node waits until the receiver is dropped.
+    pub(crate) fn decide(&self, is_needed: bool) -> Option<Orders> {
+        self.undecided.lock().take().filter(|_| is_needed)
     }
 
     pub(crate) fn is_awaited(&self) -> bool {
-        self.0.lock().as_ref().is_some_and(|orders| !orders.is_closed())
+        self.undecided.lock().is_none() && !self.orders.is_closed()
     }
 
     /// Returns when this node begins a cluster.
@@ -45,9 +55,9 @@ impl Creation {
     /// [`Refusal::Overloaded`] if the other first nodes have not all responded within `limit`.
     /// [`Refusal::InvalidArgument`] if this node or one of them knows a cluster.
     pub(crate) async fn request(&self, limit: Duration) -> Result<(), Refusal> {
-        let (orders, (order, confirmed)) = (self.0.lock().clone(), oneshot::channel());
+        let (order, confirmed) = oneshot::channel();
         let given = async {
-            orders?.send(order).await.ok()?;
+            self.orders.send(order).await.ok()?;
             confirmed.await.ok()
         };
         let late =
@@ -63,4 +73,32 @@ impl Creation {
 /// What `cluster health` says of a waiting node.
 pub(crate) fn finding() -> Finding {
     Finding::new(None, WAITING.to_owned(), ADVICE.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_early_order_waits_until_the_node_knows_whether_it_needs_one() {
+        for is_needed in [true, false] {
+            let creation = Creation::default();
+            let mut request = pin!(creation.request(Duration::from_secs(60)));
+            assert!(request.as_mut().now_or_never().is_none());
+            assert!(!creation.is_awaited());
+
+            let orders = creation.decide(is_needed);
+            assert_eq!(creation.is_awaited(), is_needed);
+            if let Some(mut orders) = orders {
+                orders.recv().await.unwrap().send(()).unwrap();
+                assert!(request.await.is_ok());
+            } else {
+                assert!(matches!(request.await, Err(Refusal::InvalidArgument { .. })));
+            }
+        }
+    }
 }

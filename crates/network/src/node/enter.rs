@@ -18,6 +18,7 @@ use crate::autopilot::{polls, splits};
 use crate::election::control;
 use crate::error::StartError;
 use crate::listeners::app::App;
+use crate::membership::creation::Orders;
 use crate::membership::{copies, creation, enter};
 use crate::node::moved;
 use crate::node::peers::others;
@@ -36,6 +37,8 @@ impl Node {
     ) -> Result<(), StartError> {
         let initialized = self.raft.is_initialized().await;
         let is_initialized = initialized.map_err(|error| StartError::Raft(error.to_string()))?;
+        let is_first = !is_initialized && matches!(mode, JoinMode::Bootstrap(_));
+        let orders = self.shared.creation.decide(is_first && self.shared.config.awaits_creation);
         if is_initialized {
             // A copied disk is checked first. Otherwise it would count as outdated, and the operator
             // would be advised to remove the member.
@@ -50,7 +53,7 @@ impl Node {
             let app = Arc::clone(&self.shared);
             self.spawn(async move { moved::run(&app).await });
         } else {
-            self.enter_empty(dialler, &mode).await?;
+            self.enter_empty(dialler, &mode, orders).await?;
         }
         match mode {
             // Raft must get the members before any vote request, because it refuses them after a
@@ -82,7 +85,12 @@ impl Node {
     }
 
     /// A node without a log gets leave from the leader, or from the other first nodes.
-    async fn enter_empty(&self, dialler: &PeerDialler, mode: &JoinMode) -> Result<(), StartError> {
+    async fn enter_empty(
+        &self,
+        dialler: &PeerDialler,
+        mode: &JoinMode,
+        orders: Option<Orders>,
+    ) -> Result<(), StartError> {
         match mode {
             JoinMode::None => check(dialler, Facts::Empty),
             JoinMode::Join(members) => {
@@ -92,8 +100,8 @@ impl Node {
             }
             JoinMode::Bootstrap(first) => {
                 let alone_at = Instant::now() + self.shared.config.alone_after;
-                if self.shared.config.awaits_creation {
-                    self.await_creation(dialler, first, alone_at).await
+                if let Some(orders) = orders {
+                    Self::await_creation(dialler, first, alone_at, orders).await
                 } else {
                     check(dialler, ask_first_nodes(dialler, first, alone_at).await)
                 }
@@ -104,12 +112,12 @@ impl Node {
     /// Returns when an administrator has ordered a new cluster here, or at another first node. Keeps
     /// asking meanwhile, because the others may get their data back.
     async fn await_creation(
-        &self,
         dialler: &PeerDialler,
         first: &BTreeMap<u64, Member>,
         alone_at: Instant,
+        mut orders: Orders,
     ) -> Result<(), StartError> {
-        let (mut orders, mut order) = (self.shared.creation.await_orders(), None);
+        let mut order = None;
         let (mut had_met_log, warn) = (false, Once::new());
         loop {
             check(dialler, ask_first_nodes(dialler, first, alone_at).await)?;
