@@ -134,7 +134,7 @@ fn cache_directory(build: &cc::Build, sources: &Path) -> Option<PathBuf> {
     let mut version = std::process::Command::new(compiler.path());
     let version = version.arg("--version").output().ok()?.stdout;
     let mut hasher = DefaultHasher::new();
-    (version, compiler.args(), UNUSED, variable("TARGET").ok()?).hash(&mut hasher);
+    (version, compiler.args(), unused().ok()?, variable("TARGET").ok()?).hash(&mut hasher);
 
     let root = variable("XDG_CACHE_HOME").ok().filter(|root| !root.is_empty());
     let root = root.or_else(|| Some(variable("HOME").ok()? + "/.cache"))?;
@@ -146,6 +146,13 @@ fn cache_directory(build: &cc::Build, sources: &Path) -> Option<PathBuf> {
 
 fn is_fully_optimized() -> Result<bool> {
     Ok(!matches!(variable("OPT_LEVEL")?.as_str(), "0" | "1"))
+}
+
+/// Fully optimized, GCC guesses the targets of virtual calls, and so refers to the transactions' code.
+fn unused() -> Result<Vec<&'static str>> {
+    let links_transactions = is_fully_optimized()?;
+    let is_unused = |start: &&str| !links_transactions || !start.contains("/transactions/");
+    Ok(UNUSED.iter().copied().filter(is_unused).collect())
 }
 
 /// One unit for each of cargo's jobs. Fully optimized, two units would need 8 GB together.
@@ -162,7 +169,8 @@ fn write_units(sources: &Path, work: &Path) -> Result<Vec<PathBuf>> {
     // Macros of the system's headers leak into the rest of a unit, and unused sources leave symbols
     // undefined for the linker to discard. Both are tested only on Linux.
     let is_linux = variable("CARGO_CFG_TARGET_OS")? == "linux";
-    let is_needed = |file: &&str| !is_linux || !UNUSED.iter().any(|start| file.starts_with(start));
+    let unused = unused()?;
+    let is_needed = |file: &&str| !is_linux || !unused.iter().any(|start| file.starts_with(start));
     let files = list.split_whitespace().filter(is_needed);
     // The crate has a generated `build_version.cc` at its top.
     let files = files.map(|file| file.replace("util/build_version", "build_version"));
