@@ -267,6 +267,10 @@ func unmarshal(text []byte, v any, isStrict bool) error {
 			}
 		}
 	}
+	// A Decoder copies the text and scans it once more. Only an interface needs its UseNumber.
+	if t := reflect.TypeOf(v); !isStrict && t != nil && layoutOf(t).isTyped {
+		return json.Unmarshal(text, v)
+	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
 	if isStrict {

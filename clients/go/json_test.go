@@ -164,6 +164,17 @@ func TestJSONKeepsTypes(t *testing.T) {
 	equal(t, back, value)
 }
 
+func TestANumberInADeepInterfaceKeepsItsDigits(t *testing.T) {
+	type node struct {
+		Next  *node
+		Extra map[string][]any
+	}
+	value := []node{{Next: &node{Extra: map[string][]any{"ids": {json.Number("9007199254740993")}}}}}
+	var back []node
+	is(t, tenure.JSON.Decode(must(tenure.JSON.Encode(value)), &back), nil)
+	equal(t, back, value)
+}
+
 func TestJSONReadsOnlyWhatIsTheSameValue(t *testing.T) {
 	for _, test := range []struct {
 		text string

@@ -25,9 +25,11 @@ const plainDepth = 1000
 type layout struct {
 	isOdd  bool // whether the type itself needs the full checks, whatever its parts are
 	isTime bool
-	key    *layout
-	elem   *layout
-	fields []*layout // nil for a field with the tag `json:"-"`
+	// isTyped says that no part is odd or an interface. Only layoutOf sets it.
+	isTyped bool
+	key     *layout
+	elem    *layout
+	fields  []*layout // nil for a field with the tag `json:"-"`
 }
 
 var (
@@ -44,7 +46,13 @@ var (
 func layoutOf(t reflect.Type) *layout {
 	found, ok := layouts.Load(t)
 	if !ok {
-		found, _ = layouts.LoadOrStore(t, newLayout(t, map[reflect.Type]*layout{}))
+		parts := map[reflect.Type]*layout{}
+		made := newLayout(t, parts)
+		made.isTyped = true
+		for part, l := range parts {
+			made.isTyped = made.isTyped && !l.isOdd && part.Kind() != reflect.Interface
+		}
+		found, _ = layouts.LoadOrStore(t, made)
 	}
 	return found.(*layout)
 }
