@@ -16,6 +16,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use futures_util::future::join_all;
 use hyper::Method;
+use rand::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tenure_api::{ClusterStatus, NodeAddress, NodeRole};
@@ -444,13 +445,21 @@ fn describe(options: &LocalOptions, directory: &Path) -> anyhow::Result<Descript
 
 /// A base port whose ports are free now, also those `bind_above` them. They are below those that the
 /// kernel gives to clients.
+///
+/// The ports stay unbound until the nodes start. So this process listens on the base port for the rest
+/// of its life, and two base ports are spaced so that clusters of up to nine nodes share no port.
 fn free_base_port(nodes: u64, bind_above: u16) -> Option<u16> {
-    let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let listen = |port| std::net::TcpListener::bind(("127.0.0.1", port)).ok();
     let ids = (1..RPC_ABOVE).take_while(|id| u64::from(*id) <= nodes);
     let told = ids.flat_map(|id| [id, RPC_ABOVE + id]);
     let offsets: BTreeSet<u16> = told.flat_map(|port| [port, port + bind_above]).collect();
-    let mut bases = std::iter::repeat_with(|| rand::random_range(10_000..30_000_u16)).take(20);
-    bases.find(|base| offsets.iter().all(|offset| is_free(base + offset)))
+    let blocks = (10_000..20_000).step_by(4 * usize::from(RPC_ABOVE));
+    let mut bases: Vec<u16> = blocks.flat_map(|at| (at..at + RPC_ABOVE).step_by(10)).collect();
+    bases.shuffle(&mut rand::rng());
+    bases.into_iter().find(|&base| {
+        let is_free = |_: &_| offsets.iter().all(|offset| listen(base + offset).is_some());
+        listen(base).filter(is_free).map(std::mem::forget).is_some()
+    })
 }
 
 /// Describes a new cluster, in an empty directory.
@@ -692,5 +701,13 @@ mod tests {
         let first = describe(&options, directory.path()).unwrap();
         assert!(first.base_port >= 1024, "{first:?}");
         assert_eq!(describe(&options, directory.path()).unwrap().base_port, first.base_port);
+    }
+
+    #[test]
+    fn clusters_that_start_together_share_no_port() {
+        let bases = (0..60).map(|_| free_base_port(3, 200).unwrap());
+        let firsts = bases.flat_map(|base| [0, 100, 200, 300].map(|above| base + above));
+        let ports: BTreeSet<u16> = firsts.flat_map(|first| first + 1..=first + 3).collect();
+        assert_eq!(ports.len(), 60 * 12);
     }
 }
