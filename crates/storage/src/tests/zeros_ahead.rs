@@ -128,7 +128,9 @@ async fn there_are_no_zeros_on_other_file_systems() {
 async fn a_failure_to_write_zeros_does_not_stop_the_log() {
     let Some(dir) = on_disk() else { return };
     let mut log = Log::of_version(10, dir).await;
-    let unwritable = newest(log.dir.path()).with_file_name("999999.log");
+    // RocksDB writes no such leading zero. With one of its names, the removal would count as a lost
+    // file, and the log would move to a new file at some point of the last write.
+    let unwritable = newest(log.dir.path()).with_file_name("0999999.log");
     fs::create_dir(&unwritable).unwrap();
     for _ in 0..70 {
         log.node.storage.log.sync().await.unwrap();
