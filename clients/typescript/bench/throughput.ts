@@ -2,7 +2,7 @@
  * One process that suppresses duplicates, with three nodes of Tenure and with one Redis.
  *
  * Half of the messages are duplicates, and the action is empty. The runs are interleaved, and each
- * figure is the median of three, after one round that warms up.
+ * figure is the median of three, after rounds that warm up both clients.
  */
 
 import assert from "node:assert/strict";
@@ -13,6 +13,8 @@ import { RedisServer, connect } from "./redis.js";
 
 const ROUNDS = 3;
 const MESSAGES = 10_000;
+/** V8 still compiles during the first 80,000 messages. Serial calls reuse most of that code. */
+const WARM_UP_ROUNDS = 10;
 const SERIAL_MESSAGES = 1500;
 const AT_ONCE = 256;
 /** The messages of one `onceMany`: what a poll of Kafka gives at most, by default. */
@@ -70,14 +72,15 @@ export async function reportThroughput(client: Client): Promise<void> {
   console.log("|---|---|---|---|---|---|");
   for (const [name, ours, theirs, messages] of ROWS) {
     const rounds: Record<"tenure" | "redis", Awaited<ReturnType<typeof measure>>>[] = [];
-    for (let round = 0; round <= ROUNDS; round += 1) {
+    const warmUps = messages === MESSAGES ? WARM_UP_ROUNDS : 1;
+    for (let round = 0; round < warmUps + ROUNDS; round += 1) {
       rounds.push({
         tenure: await measure(ours, messages),
         redis: await measure(theirs, messages),
       });
     }
     const of = (side: "tenure" | "redis", figure: "rate" | "cpuUs") =>
-      median(rounds.slice(1).map((round) => round[side][figure]));
+      median(rounds.slice(warmUps).map((round) => round[side][figure]));
     const cells = (side: "tenure" | "redis") =>
       `${of(side, "rate").toFixed(0)} | ${of(side, "cpuUs").toFixed(0)} us`;
     const ratio = (of("tenure", "rate") / of("redis", "rate")).toFixed(2);
