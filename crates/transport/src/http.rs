@@ -87,6 +87,8 @@ impl Connection {
             request = request.header(*name, *value);
         }
         let request = request.body(Full::new(body)).map_err(message)?;
+        // The connection's task may not have finished the previous exchange yet.
+        self.sender.ready().await?;
         Ok(self.sender.send_request(request).await?.map(Body))
     }
 }
