@@ -64,7 +64,17 @@ fn main() -> Result<()> {
     fs::copy(cache.join(LIBRARY), out.join(LIBRARY))?;
     println!("cargo::rustc-link-search=native={}", out.display());
     println!("cargo::rustc-link-lib=static:-bundle=rocksdb");
+    // A newer compiler's C++ library is missing on the machines that the binary is copied to.
+    if has_static_standard_library(&build)? {
+        println!("cargo::rustc-link-lib=static:-bundle=stdc++");
+    }
     Ok(())
+}
+
+/// macOS has none, and Fedora packages it separately. The compiler prints a path if it finds the file.
+fn has_static_standard_library(build: &cc::Build) -> Result<bool> {
+    let mut compiler = build.try_get_compiler()?.to_command();
+    Ok(compiler.arg("-print-file-name=libstdc++.a").output()?.stdout.starts_with(b"/"))
 }
 
 fn variable(name: &str) -> Result<String> {
