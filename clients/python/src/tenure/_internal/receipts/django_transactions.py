@@ -77,18 +77,21 @@ class _Follower:
         self._connection.on_commit(hook)
         self._hook = weakref.ref(hook)
 
-    def __call__(self, execute: Callable[..., Any], sql: Any, *more: Any) -> Any:
+    def wrap(
+        self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any
+    ) -> Any:
+        """Runs for each statement, where ``__call__`` and ``*args`` would be measurably slower."""
         if handling.get() is not None:
             self._refuse_escape(sql)
         if (transaction := self.transaction()) is None:
-            return execute(sql, *more)
+            return execute(sql, params, many, context)
         statement = None if transaction.can_skip(sql) else parse(sql)
         if statement is not None and statement.effect in transaction.ignored:
             statement = None
         if statement is not None:
             transaction.check(statement, self._level)
         try:
-            result = execute(sql, *more)
+            result = execute(sql, params, many, context)
         except Exception as error:
             transaction.note_error(error.__cause__ or error)
             raise
@@ -128,11 +131,11 @@ def is_open(connection: Any) -> bool:
 
 def _follower_of(connection: Any) -> _Follower:
     for wrapper in connection.execute_wrappers:
-        if isinstance(wrapper, _Follower):
-            return wrapper
+        if isinstance(follower := getattr(wrapper, "__self__", None), _Follower):
+            return follower
     follower = _Follower(connection)
     # execute_wrapper() removes the last wrapper at the end of its block.
-    connection.execute_wrappers.insert(0, follower)
+    connection.execute_wrappers.insert(0, follower.wrap)
     if (transaction := follower.transaction()) is not None:
         # Its earlier statements are unknown.
         transaction.has_locked = True
