@@ -115,6 +115,7 @@ public class Main {
         var context = SpringApplication.run(
             Main.class,
             "--tenure.endpoints=" + cluster.endpoints().get(0),
+            "--tenure.shedlock.scope=installed-jobs",
             "--spring.main.banner-mode=off",
             "--logging.level.root=warn")) {
       var job = new LockConfiguration(Instant.now(), "job", Duration.ofHours(1), Duration.ZERO);
