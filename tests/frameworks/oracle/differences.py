@@ -85,6 +85,12 @@ REFUSALS = (
         ),
         is_required=lambda _: False,
     ),
+    Refusal(
+        "saves a JPA entity in a lock's block, but has loaded it before the lock, on MySQL",
+        "The load has fixed the request's snapshot, so the previous holder's writes are invisible.",
+        is_allowed=lambda case: case.handler.may_save_stale_entity(case.setup),
+        is_required=lambda _: False,
+    ),
 )
 
 BARE_WRITE = Exemption(

@@ -43,9 +43,19 @@ class Handler:
     def asks_for(self, isolation: str) -> bool:
         return any(step.isolation == isolation for step in walk(self.steps))
 
+    def may_save_stale_entity(self, setup: Setup) -> bool:
+        """Whether a commit in a lock's block may flush an edit from under an older snapshot."""
+        is_spring_on_mysql = (setup.application, setup.dialect) == ("spring-jpa", "mysql")
+        locks = [step for step in walk(self.steps) if step.op == "lock"]
+        commits = any(it.op == "transaction" for lock in locks for it in walk(lock.steps))
+        return is_spring_on_mysql and commits and bool(self.names("edit"))
+
     def repaired(self, setup: Setup) -> Handler:
         """The same handler on a retry that meets no failure."""
-        return Handler(self.steps if setup.has_own_receipt else _repaired(self.steps))
+        steps = self.steps
+        if setup.has_request_receipt and self.may_save_stale_entity(setup):
+            steps = _without_locked_reads(steps, is_locked=True)
+        return Handler(steps if setup.has_own_receipt else _repaired(steps))
 
 
 def walk(steps: tuple[Step, ...], outside: tuple[str, ...] = ()) -> Iterator[Step]:
