@@ -97,15 +97,20 @@ func (m *moment) apply(name string, r request) string {
 		return "abandoned"
 	default:
 		m.lease = later(m.lease, m.now.plus(r.LeaseMs))
+		m.mayRestartTTL()
 		return "extended"
 	}
 }
+
+// The cluster version decides whether a renewal restarts the TTL, and a history does not show the version.
+func (m *moment) mayRestartTTL() { m.expiry.last = max(m.expiry.last, m.now.last+m.ttlMs) }
 
 func (m *moment) acquire(r request) string {
 	switch {
 	case m.inProgress() && m.attempt == r.Attempt && !m.abandoned:
 		// The manual does not say whether a resumed lease is renewed, so the model allows both.
 		m.lease.last = max(m.lease.last, m.now.last+r.LeaseMs)
+		m.mayRestartTTL()
 		return "resumed"
 	case m.phase == absent || m.phase == expired:
 		m.record = record{

@@ -188,9 +188,9 @@ impl Model {
                 }
                 ("extended", Record::InProgress(held)) if !held.is_abandoned() => {
                     let token = held.token.narrowed_to(&(*token).into())?;
-                    let lease = held.lease.or_later(now.after(*lease_ms));
-                    let lease = lease.narrowed_to(&body["lease_until_ms"])?;
-                    Some(self.with(Record::InProgress(InProgress { token, lease, ..held.clone() })))
+                    let held = held.renew(*lease_ms, now);
+                    let lease = held.lease.narrowed_to(&body["lease_until_ms"])?;
+                    Some(self.with(Record::InProgress(InProgress { token, lease, ..held })))
                 }
                 ("lease_lost", _) => self.lease_lost(*token, false, body),
                 _ => None,
@@ -331,8 +331,8 @@ impl Model {
             }
             (Op::Extend { token, lease_ms }, Record::InProgress(held)) => {
                 let token = mine(held, *token).filter(|_| !held.is_abandoned())?;
-                let lease = held.lease.or_later(now.after(*lease_ms));
-                Some(self.with(Record::InProgress(InProgress { token, lease, ..held.clone() })))
+                let held = held.renew(*lease_ms, now);
+                Some(self.with(Record::InProgress(InProgress { token, ..held })))
             }
             (Op::Acquire { .. } | Op::Get | Op::Wait { .. } | Op::List, _)
             | (
@@ -380,8 +380,13 @@ impl InProgress {
     /// The attempt that holds the record acquires it again.
     fn resume(&self, op: &Op, now: Interval) -> Option<Self> {
         let Op::Acquire { attempt, lease_ms, .. } = op else { return None };
-        let lease = self.lease.or_later(now.after(*lease_ms));
-        (self.attempt == *attempt).then(|| Self { lease, ..self.clone() })
+        (self.attempt == *attempt).then(|| self.renew(*lease_ms, now))
+    }
+
+    /// The cluster version decides whether the ttl restarts, and a history does not show the version.
+    fn renew(&self, lease_ms: u64, now: Interval) -> Self {
+        let ttl = Interval { lo: self.ttl.lo, ..self.ttl.or_later(now.after(self.keep_ms)) };
+        Self { lease: self.lease.or_later(now.after(lease_ms)), ttl, ..self.clone() }
     }
 
     /// Takes the deadlines from the answer to an acquire. `None` if they are impossible.

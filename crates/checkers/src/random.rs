@@ -9,7 +9,9 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tenure_api::Response;
 use tenure_api::frame::Decided;
-use tenure_state_machine::{At, Counters, Entry, MemoryStore, Name, Store as _, apply};
+use tenure_state_machine::{
+    At, ClusterVersion, Counters, Entry, MemoryStore, Name, Store as _, apply,
+};
 
 use super::{Judgement, judge, replay, search};
 use crate::history::{Event, Op, Outcome, command_of};
@@ -140,7 +142,14 @@ impl Run {
 
     fn with(seed: u64, one_in: u64) -> Self {
         let mut run = Self::new(seed, one_in);
-        (0..REQUESTS).for_each(|number| run.send(number));
+        // The cluster is upgraded before the history, in its middle, or never.
+        let upgrade_at = REQUESTS / 2 * usize::try_from(seed % 3).unwrap();
+        for number in 0..REQUESTS {
+            if number == upgrade_at {
+                run.counters.version = ClusterVersion::NEWEST;
+            }
+            run.send(number);
+        }
         run
     }
 }

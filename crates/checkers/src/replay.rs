@@ -22,6 +22,9 @@
 //! request, whose time depends on a third, is not tried: such a history would be called wrong. A
 //! million random right histories had none. Requests that do not change the record add no state, so
 //! the set stays small.
+//!
+//! A history does not show the cluster version, which an upgrade raises at an unknown time. So a
+//! state also branches at each command whose effect depends on the version.
 
 use std::collections::BTreeSet;
 
@@ -30,8 +33,8 @@ use tenure_api::frame::{Decided, Waited};
 use tenure_api::{Listed, Response, View};
 use tenure_state_machine::limits::{TOKEN_MAX, TTL_DEFAULT_MS};
 use tenure_state_machine::{
-    At, Attempt, Command, Counters, Entry, MemoryStore, Name, Record, State, Store as _, apply,
-    time, visible,
+    At, Attempt, ClusterVersion, Command, Counters, Entry, MemoryStore, Name, Record, State,
+    Store as _, apply, time, visible,
 };
 
 use super::kind::{self, RecordState};
@@ -97,7 +100,7 @@ fn violation(key: &str, events: &[&Event], wrong: &Event, states: &[PossibleStat
     witnesses.push(wrong.clone());
     let expected = states.first().and_then(|possible| {
         let answered = answered(std::slice::from_ref(wrong));
-        Some(possible.answer(&Name::new("s", key).ok()?, answered.first()?).1)
+        Some(possible.answer(&Name::new("s", key).ok()?, answered.first()?).pop()?.1)
     });
     Violation {
         checker: CHECKER,
@@ -137,6 +140,8 @@ struct PossibleState {
     clock_ms: u64,
     /// The largest token that this record has had.
     last_token: u64,
+    /// The cluster has at least this version.
+    version: ClusterVersion,
     /// The unknown requests that were applied, one bit for each.
     applied: u64,
     /// An unknown acquire made the current grant, and no answer has come since.
@@ -158,34 +163,52 @@ impl PossibleState {
         }
     }
 
-    /// Applies a command. A new grant gets `token`, or the next one if `token` is too small.
-    fn apply(&self, command: &Command, now_ms: u64, token: u64) -> (Self, Decided) {
+    /// Applies a command, and again after an upgrade if that gives another record.
+    fn apply(&self, command: &Command, now_ms: u64, token: u64) -> Vec<(Self, Decided)> {
+        let mut versions = vec![self.version, ClusterVersion::NEWEST];
+        versions.dedup();
+        let apply = |version| self.apply_under(version, command, now_ms, token);
+        let mut results: Vec<_> = versions.into_iter().map(apply).collect();
+        results.dedup_by(|upgraded, before| upgraded.0.record == before.0.record);
+        results
+    }
+
+    /// A new grant gets `token`, or the next one if `token` is too small.
+    fn apply_under(
+        &self,
+        version: ClusterVersion,
+        command: &Command,
+        now_ms: u64,
+        token: u64,
+    ) -> (Self, Decided) {
         let name = command.name().unwrap();
         let mut store = MemoryStore::default();
         let seen = visible(self.record.as_ref(), now_ms);
         store.replace(name, None, seen.cloned()).unwrap();
         let last_token = self.last_token.max(token.saturating_sub(1));
-        let mut counters = Counters { clock_ms: now_ms, last_token, ..Counters::default() };
+        let mut counters =
+            Counters { clock_ms: now_ms, last_token, version, ..Counters::default() };
         let entry = Entry { stamp_ms: now_ms, commands: vec![command.clone()] };
         let answer = apply(&mut counters, &mut store, &entry).unwrap().answers.remove(0);
         let is_granted = counters.last_token > last_token;
         let last_token = if is_granted { counters.last_token } else { self.last_token };
         let record = store.get(name).unwrap().map(|record| (*record).clone());
         let at = At { index: 0, slot: None, term: 0, now_ms, via: None };
-        let after = Self { record, clock_ms: now_ms, last_token, ..self.clone() };
+        let after = Self { record, clock_ms: now_ms, last_token, version, ..self.clone() };
         (after, Decided { answer, at })
     }
 
-    /// The state after an answered request, and the answer that the state machine gives.
-    fn answer(&self, name: &Name, a: &Answered<'_>) -> (Self, Value) {
+    /// Each state after an answered request, with the answer that the state machine gives.
+    fn answer(&self, name: &Name, a: &Answered<'_>) -> Vec<(Self, Value)> {
         let token = a.body["token"].as_u64().filter(|token| (1..=TOKEN_MAX).contains(token));
         let Some(command) = command_of(&a.event.op, name.clone()) else {
             let after = Self { clock_ms: a.now_ms, ..self.clone() };
             let at = At { index: 0, slot: None, term: 0, now_ms: a.now_ms, via: None };
-            return (after, comparable(read(&a.event.op, name, self.record.as_ref(), at)));
+            return vec![(after, comparable(read(&a.event.op, name, self.record.as_ref(), at)))];
         };
-        let (after, decided) = self.apply(&command, a.now_ms, token.unwrap_or(NEXT_TOKEN));
-        (after, comparable(body_of(&Response::decided(&decided))))
+        let results = self.apply(&command, a.now_ms, token.unwrap_or(NEXT_TOKEN));
+        let body = |decided| comparable(body_of(&Response::decided(&decided)));
+        results.into_iter().map(|(after, decided)| (after, body(decided))).collect()
     }
 
     /// Notes an unseen grant. `self` is the state after an unknown request, `before` the state
@@ -230,7 +253,7 @@ impl PossibleState {
         }
     }
 
-    /// The ttl that a complete without one inherits.
+    /// The ttl that a renewal restarts, and that a complete without one inherits.
     fn ttl_ms(&self) -> Option<u64> {
         match &self.record.as_ref()?.state {
             State::InProgress { ttl_ms, .. } => Some(*ttl_ms),
@@ -363,12 +386,13 @@ impl<'a> Replay<'a> {
             let given = comparable(a.body.clone());
             let mut next = Vec::new();
             for state in &states {
-                let (after, answer) = state.answer(&self.name, a);
-                let after =
-                    PossibleState { is_unseen_grant: false, previous_attempt: None, ..after };
-                let read_changes = a.position.is_read() && !after.looks_like(state, a.now_ms);
-                if answer == given && !read_changes && !next.contains(&after) {
-                    next.push(after);
+                for (after, answer) in state.answer(&self.name, a) {
+                    let after =
+                        PossibleState { is_unseen_grant: false, previous_attempt: None, ..after };
+                    let read_changes = a.position.is_read() && !after.looks_like(state, a.now_ms);
+                    if answer == given && !read_changes && !next.contains(&after) {
+                        next.push(after);
+                    }
                 }
             }
             if next.is_empty() {
@@ -395,8 +419,8 @@ impl<'a> Replay<'a> {
                     continue;
                 }
                 for clock_ms in self.clocks(unknown, &state, now_ms) {
-                    for token in &unknown.tokens {
-                        let (after, _) = state.apply(&unknown.command, clock_ms, *token);
+                    let apply = |token: &u64| state.apply(&unknown.command, clock_ms, *token);
+                    for (after, _) in unknown.tokens.iter().flat_map(apply) {
                         let after = PossibleState { applied: state.applied | bit, ..after };
                         let Some(after) = after.with_unseen_grant(&state) else { continue };
                         if !after.looks_like(&state, clock_ms) && !states.contains(&after) {
