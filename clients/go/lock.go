@@ -30,7 +30,7 @@ func (l *Lock) Slot() int { return l.lease.slot }
 
 // MayHaveRun reports whether the previous holder may have stopped without releasing the lock. It
 // can also be true after a lost response to this acquire. It is false if the previous holder's
-// record has outlived its TTL, by default 24 h from its acquire.
+// record has outlived its TTL, by default 24 h from its last heartbeat.
 func (l *Lock) MayHaveRun() bool { return l.lease.MayHaveRun() }
 
 // Err returns a [LeaseLostError] if the lock is known to be lost, may have expired, or was

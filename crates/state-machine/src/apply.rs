@@ -123,7 +123,7 @@ fn apply_command<S: Store>(
         Command::Acquire(acquire) => apply_acquire(counters, store, acquire),
         Command::Complete(complete) => apply_complete(counters.clock_ms, store, complete),
         Command::Release(release) => apply_release(counters, store, release),
-        Command::Extend(extend) => apply_extend(counters.clock_ms, store, extend),
+        Command::Extend(extend) => apply_extend(counters, store, extend),
         Command::All(all) => all::apply(counters, store, all),
         Command::HandOver(held) => apply_hand_over(counters, store, held),
         Command::Abandon(held) => apply_abandon(counters.clock_ms, store, held),
@@ -271,7 +271,7 @@ fn apply_acquire<S: Store>(
             Ok(Answer::Acquired { token, lease_until_ms, ttl_until_ms, resumed: false, took_over })
         }
         AcquireVerdict::Resume => {
-            let renewed = old.and_then(|old| renew(old, clock_ms, acquire.lease_ms));
+            let renewed = old.and_then(|old| renew(old, counters, acquire.lease_ms));
             let Some((new, lease_until_ms, ttl_until_ms)) = renewed else { unreachable!() };
             let token = new.token;
             store.replace(&acquire.name, old, Some(new))?;
@@ -339,12 +339,16 @@ fn replace<S: Store>(
 }
 
 /// Never shortens a lease. Returns the renewed record and its two deadlines.
-fn renew(old: &Record, clock_ms: u64, lease_ms: u64) -> Option<(Record, u64, u64)> {
-    let mut new = old.clone();
-    let State::InProgress { lease_until_ms, ttl_until_ms, .. } = &mut new.state else {
+fn renew(old: &Record, counters: &Counters, lease_ms: u64) -> Option<(Record, u64, u64)> {
+    let (mut new, clock_ms) = (old.clone(), counters.clock_ms);
+    let State::InProgress { ttl_ms, lease_until_ms, ttl_until_ms, .. } = &mut new.state else {
         return None;
     };
     *lease_until_ms = (*lease_until_ms).max(time::after(clock_ms, lease_ms));
+    // Otherwise a holder that dies after more than one ttl leaves no trace for the next one.
+    if counters.version >= ClusterVersion(12) && !old.is_manual() {
+        *ttl_until_ms = (*ttl_until_ms).max(time::after(clock_ms, *ttl_ms));
+    }
     let (lease_until_ms, ttl_until_ms) = (*lease_until_ms, *ttl_until_ms);
     Some((new, lease_until_ms, ttl_until_ms))
 }
@@ -429,17 +433,17 @@ fn apply_release<S: Store>(
 }
 
 fn apply_extend<S: Store>(
-    clock_ms: u64,
+    counters: &Counters,
     store: &mut S,
     extend: &Extend,
 ) -> Result<Answer, S::Error> {
     let old = store.get(&extend.name)?;
-    match held_for_extend(old.as_deref(), clock_ms, extend.token) {
+    match held_for_extend(old.as_deref(), counters.clock_ms, extend.token) {
         Held::Lost(lost) => Ok(Answer::LeaseLost(lost)),
         Held::Done { .. } => Ok(completed_before(extend.token)),
         Held::Mine { record, .. } => {
             debug_assert_eq!(record.token, extend.token, "only the holder: extend");
-            let renewed = renew(record, clock_ms, extend.lease_ms);
+            let renewed = renew(record, counters, extend.lease_ms);
             let Some((new, lease_until_ms, _)) = renewed else { unreachable!() };
             store.replace(&extend.name, old.as_deref(), Some(new))?;
             Ok(Answer::Extended { token: extend.token, lease_until_ms })

@@ -52,8 +52,8 @@
 //!   expired lease alone never refuses its holder.
 //! - Each acquisition takes a token larger than every earlier one in the cluster.
 //! - Refusals change no record. One that went through the log still moves the clock.
-//! - The ttl counts from the acquire, and again from the completion. extend never touches
-//!   it.
+//! - The ttl counts from the acquire, and again from the completion. From cluster version 12, an
+//!   extend or a resumed acquire also restarts it.
 //! - extend never shortens a lease. It revives an expired lease that was not stolen.
 //! - The same attempt, or the token of a completion, gets the same answer again.
 //! - Fingerprints are compared only when both sides carry one.

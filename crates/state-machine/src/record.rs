@@ -36,8 +36,8 @@ pub enum State {
     InProgress {
         /// The attempt that holds the record.
         attempt: Attempt,
-        /// The ttl from the acquire, in milliseconds. It counts again from a complete without its
-        /// own ttl.
+        /// The ttl from the acquire, in milliseconds. It counts again from a renewal, and from a
+        /// complete without its own ttl.
         ttl_ms: u64,
         /// The deadline of the lease.
         lease_until_ms: u64,

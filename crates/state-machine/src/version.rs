@@ -18,6 +18,7 @@
 //! | 9 | [tombstones](crate::access::Tombstones) of revoked and replaced secrets |
 //! | 10 | on disk: zeros ahead of the end of the log |
 //! | 11 | a manual [policy](crate::policy) on a name covers that service's scopes; tombstones of expired secrets |
+//! | 12 | the renewal of a lease restarts the record's ttl |
 //!
 //! A new command, or a change of apply, needs a new version. Add a row to this table, and raise
 //! [`ClusterVersion::NEWEST`]. Then add a branch on the version to apply, or the new command to
@@ -36,7 +37,7 @@ impl ClusterVersion {
     /// The version of a cluster that was never raised.
     pub const FIRST: Self = Self(1);
     /// The newest version that this build knows. New clusters begin with it.
-    pub const NEWEST: Self = Self(11);
+    pub const NEWEST: Self = Self(12);
 }
 
 impl Default for ClusterVersion {

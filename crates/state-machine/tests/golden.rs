@@ -53,6 +53,7 @@ scripts! {
     a_purgeable_record_is_absent_for_every_operation,
     a_quota_refuses_new_records_and_nothing_else,
     a_refusal_changes_no_record_but_moves_the_clock,
+    a_renewal_restarts_the_ttl,
     a_restored_snapshot_goes_on_as_if_nothing_had_happened,
     a_rotation_ends_earlier_secrets_after_the_overlap,
     a_short_lease_is_kept_exactly,

@@ -86,8 +86,8 @@ class Acquired:
     """When the lease expires unless it is extended, in milliseconds of cluster time."""
     ttl_until_ms: int
     """When the record expires if it is not completed, in milliseconds of cluster time. A lease that
-    lasts longer keeps the record, and a complete restarts the TTL. Under the manual takeover
-    policy, this time never comes."""
+    lasts longer keeps the record, and a heartbeat or a complete restarts the TTL. Under the manual
+    takeover policy, this time never comes."""
     resumed: bool
     """Whether an earlier request with the same attempt ID had already acquired this lease. If so,
     the action may have started before."""
@@ -267,8 +267,8 @@ class RecordInProgress:
     """The milliseconds left on the lease, or 0 if it has expired or was abandoned."""
     ttl_until_ms: int
     """When the record expires if it is not completed, in milliseconds of cluster time. A lease that
-    lasts longer keeps the record, and a complete restarts the TTL. Under the manual takeover
-    policy, this time never comes."""
+    lasts longer keeps the record, and a heartbeat or a complete restarts the TTL. Under the manual
+    takeover policy, this time never comes."""
     fingerprint: str | None
     """The hash of the request that the holder gave, if any."""
     at: At

@@ -90,8 +90,8 @@ class Acquire:
     """How long the lease lasts unless it is extended, in seconds. The default is 30."""
     ttl: Duration | None = None
     """How long the result is stored, in seconds from the complete. The default is 24 hours. A
-    record that is not completed is kept for at least this long after the acquire, unless it is
-    released or erased."""
+    record that is not completed is kept for at least this long after the last heartbeat, unless it
+    is released or erased."""
     holder: str | None = None
     """The display name that other callers see. The default is the client's ``holder``."""
     fingerprint: str | None = None

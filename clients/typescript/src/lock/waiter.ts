@@ -91,8 +91,8 @@ export interface Lock {
 export interface HeldLock extends Lock {
   /**
    * Whether the previous holder may have stopped without releasing the lock, for example in a
-   * crash. It is false once that holder's record has outlived its TTL, normally 24 h from its
-   * acquire. An ordinary error in a callback releases the lock, except in a manual scope. Unlike
+   * crash. It is false once that holder's record has outlived its TTL, normally 24 h from its last
+   * heartbeat. An ordinary error in a callback releases the lock, except in a manual scope. Unlike
    * `tookOver`, `mayHaveRun` is also true if the response that granted the lock was lost, even
    * without a takeover.
    */

@@ -33,7 +33,7 @@ export interface AcquireOptions extends CallOptions {
   readonly leaseMs?: number | undefined;
   /**
    * How long the record is stored after completion: 24 h by default. After that time, a duplicate
-   * runs the action again. An unfinished record expires no sooner than `ttlMs` after its acquire.
+   * runs the action again. An unfinished record is kept as long after its last heartbeat.
    */
   readonly ttlMs?: number | undefined;
   /**

@@ -24,8 +24,8 @@ pub enum AcquireOutcome {
         /// When the lease expires, in milliseconds of cluster time.
         lease_until_ms: u64,
         /// When the unfinished record expires unless its lease lasts longer or is abandoned, in
-        /// milliseconds of cluster time. In a manual scope, this is 2^53 - 1 (never). A complete
-        /// restarts the TTL.
+        /// milliseconds of cluster time. In a manual scope, this is 2^53 - 1 (never). A heartbeat
+        /// or a complete restarts the TTL.
         ttl_until_ms: u64,
         /// Whether an acquire with the same attempt ID already held this lease.
         resumed: bool,

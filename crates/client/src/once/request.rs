@@ -82,8 +82,9 @@ impl LeaseRequest {
     }
 
     /// How long the record is stored: 1 ms to 3650 days in whole milliseconds, and 24 h by default.
-    /// The TTL starts at the acquire, and restarts at completion. It does not end a valid lease, or
-    /// an unfinished record in a manual scope. An abandoned record stays for at least a day.
+    /// The TTL starts at the acquire, and restarts at each heartbeat and at completion. It does not
+    /// end a valid lease, or an unfinished record in a manual scope. An abandoned record stays for
+    /// at least a day.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self

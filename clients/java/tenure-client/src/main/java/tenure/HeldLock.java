@@ -62,7 +62,7 @@ public final class HeldLock {
    * Returns whether the previous holder did not release the lock, as after a crash, so its work may
    * be unfinished. By default, an ordinary exception from the block releases the lock. The value
    * can also be true after a retried acquire request. It is false once that holder's record has
-   * expired, normally 24 hours after it acquired the lock.
+   * expired, normally 24 hours after its last heartbeat.
    */
   public boolean mayHaveRun() {
     return lease.mayHaveRun();

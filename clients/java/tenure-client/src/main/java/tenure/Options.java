@@ -73,7 +73,7 @@ public final class Options {
   /**
    * Returns a copy that sets how long the key's result is stored after its completion. After that
    * time, a duplicate runs the action again. After a crash, the unfinished record stays for at
-   * least as long after its acquire. The default is 24 hours.
+   * least as long after its last heartbeat. The default is 24 hours.
    */
   public Options ttl(Duration ttl) {
     return with(copy -> copy.ttl = Time.checked("ttl", ttl));
