@@ -5,12 +5,15 @@ import time
 
 from harness.dev import Processes
 from harness.relay import Relay
-from harness.waiting import Failure, polls
+from harness.waiting import Failure, polls, wait_for
 from runner.catalog import Trial
-from runner.judge import Fields, expect
+from runner.judge import Fields, expect, matches
 from runner.play import Play, split_call
 from runner.stage import Stage
-from runner.wrappers import KEY
+from runner.wrappers import KEY, Client
+
+DIAL_SECONDS = 10.0
+"""Longer than any dial, and shorter than a wait at the node."""
 
 
 class LockPlay(Play):
@@ -110,7 +113,7 @@ class LockPlay(Play):
         for number in range(count):
             self.do_start({"call": f"c{number}", "limit": limit})
         first = [self.inbox.take() for _ in range(limit)]
-        self.do_sockets(fields["sockets"])
+        self._check_lasting_sockets(fields["sockets"])
         self.no_other_action()
         for gate in first:
             self.caller().open(gate, {})
@@ -118,6 +121,17 @@ class LockPlay(Play):
             while (report := self.inbox.take()).open:
                 self.caller().open(report, {})
             expect({"outcome": "ok"}, report.fields)
+
+    def _check_lasting_sockets(self, expected: Fields) -> None:
+        """Further dials run beside a slow one, so an excess counts only if it does not go away."""
+        client = self.caller()
+        assert isinstance(client, Client)
+        for _ in polls(0.5):
+            wait_for(
+                lambda: matches(expected, client.sockets()),
+                lambda: f"{expected} sockets, instead of {client.sockets()}",
+                DIAL_SECONDS,
+            )
 
     def do_observe(self, count: int) -> None:
         """The program starts to read ``count`` values from ``holders``."""
