@@ -46,9 +46,10 @@ class Handler:
     def may_save_stale_entity(self, setup: Setup) -> bool:
         """Whether a commit in a lock's block may flush an edit from under an older snapshot."""
         is_spring_on_mysql = (setup.application, setup.dialect) == ("spring-jpa", "mysql")
-        locks = [step for step in walk(self.steps) if step.op == "lock"]
+        from_edit = itertools.dropwhile(lambda step: step.op != "edit", walk(self.steps))
+        locks = [step for step in from_edit if step.op == "lock"]
         commits = any(it.op == "transaction" for lock in locks for it in walk(lock.steps))
-        return is_spring_on_mysql and commits and bool(self.names("edit"))
+        return is_spring_on_mysql and commits
 
     def repaired(self, setup: Setup) -> Handler:
         """The same handler on a retry that meets no failure."""
