@@ -130,7 +130,7 @@ Scopes and keys are UTF-8, are not blank, and have no control characters. They a
 {cluster}
 ## Clients
 
-All clients and `tenure run` share these defaults.
+All clients share these defaults. So does `tenure run`, but it sends heartbeats more often, and stops its command earlier by `--grace`.
 
 {clients}"
     );
