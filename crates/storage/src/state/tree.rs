@@ -45,11 +45,21 @@ struct Files {
 }
 
 /// The first key that a search for due records reads. Without it each search would step over
-/// the tombstones of all purged records that are not compacted yet.
+/// the tombstones of all purged or renewed records that are not compacted yet.
 #[derive(Debug, Default)]
 struct LowerBound {
     key: Vec<u8>,
     flushes: u64,
+}
+
+impl LowerBound {
+    /// Moves to the first key that a search has found. The search began after so many `flushes`.
+    fn advance(&mut self, flushes: u64, first: Option<Vec<u8>>) {
+        if self.flushes == flushes {
+            // Every key but those with the largest possible deadline is before this one.
+            self.key = first.unwrap_or_else(|| u64::MAX.to_be_bytes().to_vec());
+        }
+    }
 }
 
 /// A tree's database, for reads that continue while the tree changes or is replaced.
@@ -215,11 +225,7 @@ impl View {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        let mut lower_bound = self.reader.files.lower_bound.lock();
-        if lower_bound.flushes == self.flushes {
-            // Every key but those with the largest possible deadline is before this one.
-            lower_bound.key = first.unwrap_or_else(|| u64::MAX.to_be_bytes().to_vec());
-        }
+        self.reader.files.lower_bound.lock().advance(self.flushes, first);
         Ok(due)
     }
 
@@ -270,12 +276,15 @@ impl Reader {
 
     /// The earliest deadline of all records, in milliseconds.
     pub(super) fn first_deadline_ms(&self) -> io::Result<Option<u64>> {
+        let flushes = self.files.lower_bound.lock().flushes;
         let mut first = None;
-        self.scan_deadlines(&mut |_, indexed| {
-            first = Some(indexed.deadline_ms);
+        self.scan_deadlines(&mut |key, indexed| {
+            first = Some((key.to_vec(), indexed.deadline_ms));
             Ok(ControlFlow::Break(()))
         })?;
-        Ok(first)
+        let (key, deadline_ms) = first.unzip();
+        self.files.lower_bound.lock().advance(flushes, key);
+        Ok(deadline_ms)
     }
 
     /// How many deadlines have passed at `clock_ms`, at most `limit`.
@@ -322,5 +331,38 @@ fn known(cached: Cached) -> Option<Stored> {
         Cached::Value(sealed) => Some(Some(Arc::new(unseal_record(&sealed).ok()?))),
         Cached::Absent => Some(None),
         Cached::Unknown => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_state_machine::{Holder, Record, State, Token};
+
+    use super::*;
+    use crate::SimulatedDisk;
+    use crate::disk::Durability;
+    use crate::state::memtables::batch;
+    use crate::state::stored::deadline_key;
+
+    /// While locks are only renewed, nothing is due, so no purge moves the bound.
+    #[test]
+    fn the_search_for_the_first_deadline_leaves_old_deadlines_behind() {
+        let disk: Arc<dyn Disk> = Arc::new(SimulatedDisk::default());
+        let mut tree = Tree::open(&disk, Path::new("state"), 1).unwrap();
+        let (name, mut previous) = (Name::new("s", "k").unwrap(), None);
+        for expires_ms in [100, 200, 50] {
+            let state = State::Complete { completed_ms: 1, expires_ms, payload: None };
+            let (token, holder) = (Token::new(1).unwrap(), Holder::default());
+            let record = Record { token, holder, fingerprint: None, acquired_ms: 1, state };
+            let previous = previous.replace(Indexed::of(&name, &record));
+            tree.merge([(name.clone(), Changed { previous, now: Some(Arc::new(record)) })]);
+            let reader = tree.reader();
+            let batch = batch(&tree.freeze(), reader.db(), None).unwrap();
+            reader.db().write(batch, Durability::Buffered).unwrap();
+            tree.finish_flush();
+
+            assert_eq!(reader.first_deadline_ms().unwrap(), Some(expires_ms));
+            assert_eq!(tree.files.lower_bound.lock().key, deadline_key(expires_ms, &name));
+        }
     }
 }
