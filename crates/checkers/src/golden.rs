@@ -319,6 +319,20 @@ fn an_unknown_extend_may_or_may_not_have_extended_the_lease() {
 }
 
 #[test]
+fn each_unknown_extend_may_keep_a_record_for_one_more_ttl() {
+    let with = |index| {
+        [
+            event((0, 1), acquire("a"), granted(1, 1, None)),
+            event((2, 3), extend(1), unknown()),
+            event((4, 5), extend(1), unknown()),
+            event((6, 7), acquire("b"), granted(2, index, Some((1, "a", 1)))),
+        ]
+    };
+    passes(&with(150));
+    assert_ne!(replay::replay(&with(151)).violations, []);
+}
+
+#[test]
 fn a_stale_read_is_found() {
     let mut events = good();
     events.push(event((18, 19), Op::Get, held(1, "a", 1, 5)));

@@ -14,7 +14,8 @@
 //!    and the next answer;
 //! 2. each time at which the request would write a time or a deadline that some answer shows;
 //! 3. for each answer, the earliest time at which the request's lease or ttl would end after it;
-//! 4. the same for each other unknown request.
+//! 4. the same for each other unknown request, and the last moment before each deadline, at which
+//!    a renewal keeps the record for a later one.
 //!
 //! The earliest times are enough: all constraints are minimum or maximum distances between two
 //! times, and such constraints have a smallest solution if they have any. Times 3 and 4 are many,
@@ -327,6 +328,7 @@ struct Replay<'a> {
     unknown: Vec<Unknown>,
     /// The cluster times that an unknown request may have written into the record.
     moments: BTreeSet<u64>,
+    times: Times,
 }
 
 /// A request whose outcome is unknown.
@@ -373,7 +375,7 @@ impl<'a> Replay<'a> {
                 .flat_map(|moment| spans.iter().map(move |s| (moment + 1).saturating_sub(*s)));
             moments.extend(sent.collect::<Vec<_>>());
         }
-        Self { name, answers, unknown, moments }
+        Self { name, answers, unknown, moments, times }
     }
 
     fn run(&self) -> Result<(), Stop<'a>> {
@@ -443,7 +445,9 @@ impl<'a> Replay<'a> {
             0 => to_ms.saturating_sub(60_000),
             clock_ms => clock_ms,
         };
-        let turns = state.deadlines().into_iter().filter(|turn| (from_ms..=to_ms).contains(turn));
+        let early_ms = u64::from(self.times == Times::UntilUnknown);
+        let turns = state.deadlines().into_iter().flat_map(|turn| [turn - early_ms, turn]);
+        let turns = turns.filter(|turn| (from_ms..=to_ms).contains(turn));
         let spans = unknown.spans.iter().copied().chain(state.ttl_ms());
         let shown = spans.flat_map(|span| {
             let moments = self.moments.range(from_ms.saturating_add(span)..);
