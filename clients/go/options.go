@@ -46,7 +46,7 @@ func WithLease(d time.Duration) Option { return func(o *options) { o.lease = d }
 
 // WithTTL sets how long the record is stored after completion. After that time, a duplicate runs
 // the action again. The default is 24 h. An unfinished record expires no sooner than d after its
-// acquire.
+// last heartbeat.
 func WithTTL(d time.Duration) Option { return func(o *options) { o.ttl = &d } }
 
 // WithWait lets a call wait up to d for another holder, before it fails with [ErrInProgress].

@@ -33,7 +33,8 @@ export interface AcquireOptions extends CallOptions {
   readonly leaseMs?: number | undefined;
   /**
    * How long the record is stored after completion: 24 h by default. After that time, a duplicate
-   * runs the action again. An unfinished record is kept as long after its last heartbeat.
+   * runs the action again. An unfinished record is kept for at least `ttlMs` after its last
+   * heartbeat.
    */
   readonly ttlMs?: number | undefined;
   /**

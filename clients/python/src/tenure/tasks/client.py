@@ -559,7 +559,7 @@ class AsyncClient(Settings):
         - ``lease``: how long the lease lasts without a heartbeat. The default is 30 seconds.
         - ``ttl``: how long the result is stored. The default is 24 hours. A later retry runs ``fn``
           again, so choose a TTL longer than any retry. Until completion, the TTL counts from the
-          acquire: once the TTL and the lease have expired, a crashed run is forgotten, and
+          last heartbeat: once the TTL and the lease have expired, a crashed run is forgotten, and
           ``may_have_run`` is false.
         - ``fingerprint``: a hash of the request, such as ``tenure.fingerprint(request)``.
         - ``attempt``: an ID for this try. A caller that saves the ID, and passes it again after a
