@@ -3,8 +3,10 @@
 Set TENURE_ENDPOINTS and CELERY_BROKER_URL, and run ``celery -A celery_receipts worker``.
 """
 
+from typing import Any
+
 from celery import Celery, Task, signals
-from celery.exceptions import Ignore
+from celery.exceptions import Ignore, OperationalError, Reject
 
 from tenure import Client, RetryLater
 
@@ -18,7 +20,18 @@ def deliver(order: str) -> None:
     print("sending the receipt of", order)
 
 
+class Requeuing(Task):
+    """Keeps the message if its retry cannot be published. Celery would drop it."""
+
+    def retry(self, *args: Any, **kwargs: Any) -> Any:
+        try:
+            return super().retry(*args, **kwargs)
+        except Reject as error:
+            raise Reject(error.reason, requeue=True) from error
+
+
 @app.task(
+    base=Requeuing,
     bind=True,
     # If a worker dies, the broker delivers its message again.
     acks_late=True,
@@ -28,6 +41,7 @@ def deliver(order: str) -> None:
     acks_on_failure_or_timeout=False,
     # Only the effect's own errors count toward max_retries.
     autoretry_for=(Exception,),
+    dont_autoretry_for=(Reject,),
     retry_backoff=True,
 )
 def send_receipt(self: Task, order: str) -> None:
@@ -37,7 +51,10 @@ def send_receipt(self: Task, order: str) -> None:
     except RetryLater as later:
         # Unlike self.retry(), this does not count as a retry.
         again = self.signature_from_request(countdown=later.delay, retries=self.request.retries)
-        again.apply_async()
+        try:
+            again.apply_async()
+        except OperationalError as error:
+            raise Reject(error, requeue=True) from error
         raise Ignore from later
 
 

@@ -10,8 +10,8 @@ A deferred task keeps its ID, retry count and chain. Celery has no dead-letter q
 fails the task.
 """
 
-from celery import Celery, signals
-from celery.exceptions import Ignore
+from celery import Celery, Task, signals
+from celery.exceptions import Ignore, OperationalError, Reject
 from orders import pack
 from tenure import Client, FingerprintMismatch, RetryLater
 
@@ -19,21 +19,32 @@ app = Celery("shop", broker="amqp://localhost:5672")
 client = Client()
 
 
+class Requeuing(Task):
+    def retry(self, *args, **kwargs):
+        try:
+            return super().retry(*args, **kwargs)
+        except Reject as error:  # Celery drops a task whose retry it cannot publish
+            raise Reject(error.reason, requeue=True) from error
+
+
 @app.task(
+    base=Requeuing,
     bind=True,
     acks_late=True,
     reject_on_worker_lost=True,
     autoretry_for=(Exception,),
-    dont_autoretry_for=(FingerprintMismatch,),
+    dont_autoretry_for=(FingerprintMismatch, Reject),
     retry_backoff=True,
 )
 def pack_order(self, order):
     try:
         client.consume("packing", order["id"], lambda: pack(order), wait=5)
     except RetryLater as later:
-        self.signature_from_request(
-            countdown=later.delay, retries=self.request.retries
-        ).apply_async()
+        again = self.signature_from_request(countdown=later.delay, retries=self.request.retries)
+        try:
+            again.apply_async()
+        except OperationalError as error:
+            raise Reject(error, requeue=True) from error
         raise Ignore from later
 
 
