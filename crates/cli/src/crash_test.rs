@@ -68,7 +68,7 @@ async fn play(args: &Args, report: &mut Report) -> anyhow::Result<()> {
     let baseline = learn::learn(&rig).await?;
     let all = plan::trials(&baseline.shape);
     let trials = plan::select(&all, &args.only)?;
-    report.begin(&baseline, &all)?;
+    report.begin(&baseline, &all, trials.len())?;
     let played = play_trials(&rig, &baseline, trials, report).await;
     report.add_gaps(gaps::of(&rig, &baseline));
     played

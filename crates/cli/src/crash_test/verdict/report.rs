@@ -29,6 +29,8 @@ pub(crate) struct Report {
     no_overlap: String,
     /// The names of the trials without `--only`, and without those that were skipped.
     planned: Vec<String>,
+    /// How many trials `--only` has left.
+    selected: usize,
     skipped: Vec<Skipped>,
     gaps: Vec<String>,
     rows: Vec<Row>,
@@ -63,13 +65,20 @@ impl Report {
             no_overlap: remedy::of_no_overlap(args),
             may_skip: args.recovery == Some(Recovery::Skip),
             planned,
+            selected: 0,
             skipped,
             gaps,
             rows,
         }
     }
 
-    pub(crate) fn begin(&mut self, baseline: &Baseline, planned: &[Trial]) -> anyhow::Result<()> {
+    pub(crate) fn begin(
+        &mut self,
+        baseline: &Baseline,
+        planned: &[Trial],
+        selected: usize,
+    ) -> anyhow::Result<()> {
+        self.selected = selected;
         self.planned = planned.iter().map(Trial::to_string).collect();
         self.progress(format_args!("without a fault: {}", baseline.expected))?;
         let steps = &baseline.shape.steps.kept;
@@ -150,10 +159,10 @@ impl Report {
         }
         let passed = self.rows.iter().filter(|row| row.verdict == Verdict::Valid).count();
         let name = verdict.name();
-        let due = if error.is_some() { ran.max(self.planned.len()) } else { ran };
-        let (all, skipped) = match self.skipped.len() {
-            0 => (due, String::new()),
-            count => (due + count, format!(", {count} skipped")),
+        let all = if error.is_some() { self.selected } else { ran + self.skipped.len() };
+        let skipped = match self.skipped.len() {
+            0 => String::new(),
+            count => format!(", {count} skipped"),
         };
         self.print(format_args!(
             "verdict: {name} ({passed} of {all} trials passed{skipped}, in {seconds} s)"
