@@ -170,7 +170,10 @@ def lose_all_volumes(desk: Workstation) -> None:
 
     def lose(reason: str) -> None:
         old = desk.kubelet.pod("tenure-0")
-        desk.run("kubectl delete pvc,pod -l app.kubernetes.io/component=node")
+        # A pod that is recreated meanwhile could hold its claim, and block the deletion for good.
+        desk.run("kubectl scale statefulset tenure --replicas=0")
+        desk.run("kubectl delete pvc -l app.kubernetes.io/component=node")
+        desk.run("kubectl scale statefulset tenure --replicas=3")
         eventually("a new pod", lambda: desk.kubelet.pod("tenure-0") is not old)
         desk.wait_for_log("tenure-0", reason)
         assert not desk.kubelet.resolve("tenure")
