@@ -75,6 +75,19 @@ def test_a_run_ends_at_a_finding_with_its_story_and_the_flag_that_repeats_it(
     assert re.search(".*".join(map(re.escape, story)), output, re.DOTALL), output
 
 
+@pytest.mark.parametrize(
+    ("handler", "flags", "trial"),
+    [
+        ("check_before_the_effect", API, f"500 from {CHARGE}"),
+        ("swallowed_receipt_error", VIA, "break DATABASE_URL request 1"),
+    ],
+)
+def test_a_twin_that_the_client_protects_passes_the_same_trial(
+    crash_test: CrashTest, handler: str, flags: list[str], trial: str
+) -> None:
+    crash_test.expect("valid", [*REQUEST, *ORDERS, *flags, "--only", trial], shop(handler))
+
+
 def test_all_continues_after_a_finding(crash_test: CrashTest) -> None:
     flags = [*REQUEST, *ORDERS, "--only", "complete", "--all"]
     trials = crash_test.expect("invalid", flags, shop("no_receipt"))["trials"]

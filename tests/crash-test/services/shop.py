@@ -48,6 +48,22 @@ def with_receipt_and_charge(order: str) -> Any:
     return [charge(f"orders/{order}"), with_receipt(order)]
 
 
+@behind_middleware
+def check_before_the_effect(order: str) -> Any:
+    """It has read may_have_run, so an exception leaves the record for the retry."""
+    with connect(autocommit=False) as db:
+        if not (current_lease().may_have_run and exists(db, order)):
+            insert_all(db, order)
+    return charge(f"orders/{order}")
+
+
+@behind_middleware
+def swallowed_receipt_error(order: str) -> Any:
+    """The call fails although the error is caught."""
+    with suppress(psycopg.Error):
+        with_receipt(order)
+
+
 # The planted bugs.
 
 
@@ -59,10 +75,7 @@ def no_receipt(order: str) -> Any:
 
 @behind_middleware
 def exception_after_the_effect(order: str) -> Any:
-    """Checks first after a crash. But an exception deletes the record, and with it that hint."""
-    with connect(autocommit=False) as db:
-        if not (current_lease().may_have_run and exists(db, order)):
-            insert_all(db, order)
+    no_receipt(order)
     return charge(f"orders/{order}")
 
 
@@ -75,7 +88,7 @@ def commit_after_the_result(order: str) -> Any:
 @behind_middleware
 def swallowed_write_error(order: str) -> Any:
     with suppress(psycopg.Error):
-        with_receipt(order)
+        no_receipt(order)
 
 
 @behind_middleware
