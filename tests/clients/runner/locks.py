@@ -5,9 +5,9 @@ import time
 
 from harness.dev import Processes
 from harness.relay import Relay
-from harness.waiting import Failure, polls, wait_for
+from harness.waiting import Failure, polls
 from runner.catalog import Trial
-from runner.judge import Fields, expect, matches
+from runner.judge import Fields, expect
 from runner.play import Play, split_call
 from runner.stage import Stage
 from runner.wrappers import KEY, Client
@@ -113,7 +113,8 @@ class LockPlay(Play):
         for number in range(count):
             self.do_start({"call": f"c{number}", "limit": limit})
         first = [self.inbox.take() for _ in range(limit)]
-        self._check_lasting_sockets(fields["sockets"])
+        # Further dials run beside a slow one, so an excess counts only if it does not go away.
+        self.check_usage(Client.sockets, fields["sockets"], grace=DIAL_SECONDS)
         self.no_other_action()
         for gate in first:
             self.caller().open(gate, {})
@@ -121,17 +122,6 @@ class LockPlay(Play):
             while (report := self.inbox.take()).open:
                 self.caller().open(report, {})
             expect({"outcome": "ok"}, report.fields)
-
-    def _check_lasting_sockets(self, expected: Fields) -> None:
-        """Further dials run beside a slow one, so an excess counts only if it does not go away."""
-        client = self.caller()
-        assert isinstance(client, Client)
-        for _ in polls(0.5):
-            wait_for(
-                lambda: matches(expected, client.sockets()),
-                lambda: f"{expected} sockets, instead of {client.sockets()}",
-                DIAL_SECONDS,
-            )
 
     def do_observe(self, count: int) -> None:
         """The program starts to read ``count`` values from ``holders``."""

@@ -260,13 +260,19 @@ class Play:
     def do_threads(self, expected: Fields) -> None:
         self.check_usage(Client.threads, expected)
 
-    def check_usage(self, count: Callable[[Client], int], expected: Fields) -> None:
-        """Samples a resource of the client while it takes up the calls that were started."""
+    def check_usage(
+        self, count: Callable[[Client], int], expected: Fields, grace: float = 0.0
+    ) -> None:
+        """Samples a resource of the client while it takes up the calls that were started. An
+        excess may last for ``grace`` seconds."""
         client = self.caller()
         assert isinstance(client, Client)
         client.perform({"do": "fingerprint", "portable": True, "value": "null"})
         for _ in polls(0.5):
-            expect(expected, count(client))
+            for _ in polls(grace):
+                if matches(expected, seen := count(client)):
+                    break
+            expect(expected, seen)
 
     def do_load(self, fields: Fields) -> None:
         load.Load(self.cluster, self.inbox, self.caller(), self.caller("other"), fields).run()
