@@ -20,9 +20,9 @@
 //! The earliest times are enough: all constraints are minimum or maximum distances between two
 //! times, and such constraints have a smallest solution if they have any. Times 3 and 4 are many,
 //! so they are tried only if the others explain nothing. A time that depends on a second unknown
-//! request, whose time depends on a third, is not tried: such a history would be called wrong. A
-//! million random right histories had none. Requests that do not change the record add no state, so
-//! the set stays small.
+//! request, whose time depends on a third, is not tried: such a history would be called wrong. The
+//! tests' random histories have no such case. Requests that do not change the record add no state,
+//! so the set stays small.
 //!
 //! A history does not show the cluster version, which an upgrade raises at an unknown time. So a
 //! state also branches at each command whose effect depends on the version.
