@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::payloads::Payloads;
+use crate::steady::Steady;
 use crate::system::{LEASE_MS, SCOPE, TTL_MS, fresh_key};
 use crate::{orders, progress};
 
@@ -38,14 +39,14 @@ pub async fn fill(
     store_all(client, 0..records, payloads.bytes(), record, due).await
 }
 
-/// As [`fill`], with the records of [`Steady`](crate::Steady) that have these numbers. Those that
-/// exist already stay as they are.
+/// As [`fill`], with the filled records of `steady` from number `first` on. Those that exist
+/// already stay as they are.
 ///
 /// # Errors
 /// As [`fill`].
-pub async fn fill_orders(client: &Client, numbers: Range<u64>) -> anyhow::Result<Duration> {
-    let record = |number| Ok((orders::key(number), orders::payload(orders::result())?));
-    store_all(client, numbers, orders::BYTES, record, None).await
+pub async fn fill_orders(client: &Client, steady: Steady, first: u64) -> anyhow::Result<Duration> {
+    let record = |number| Ok((orders::key(number), orders::payload(steady.result())?));
+    store_all(client, first..steady.filled, steady.bytes, record, None).await
 }
 
 async fn store_all(

@@ -1,13 +1,19 @@
-//! Records as a payment API leaves them: a UUID as the key, and an order in JSON as the result.
+//! Records as a payment API leaves them: a UUID as the key, and orders in JSON as the result.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::iter::repeat_with;
+use std::sync::{Arc, LazyLock};
 
 use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
 use tenure_state_machine::{Invalid, Payload};
 
-/// The size of each result.
+/// The size of one order.
 pub(crate) const BYTES: usize = 574;
+
+/// The orders in lists. Formatting new ones would cost the load generator more than the request.
+/// They take 9 MB, so a compression's window rarely has one of them twice.
+static LISTED: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| repeat_with(order).take(16_384).collect());
 
 /// The key of record `number`. Keys are distinct and in no order, and the same in every process, so
 /// that a later run finds the records of a fill.
@@ -27,8 +33,28 @@ fn scramble(number: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
+/// A new result of `bytes`, which are at least [`BYTES`]: one order, or a list if several fit.
+/// Spaces fill the rest.
+pub(crate) fn result(bytes: usize) -> Vec<u8> {
+    let (count, mut rng) = (bytes.saturating_sub(1) / (BYTES + 1), rand::rng());
+    let mut result = Vec::with_capacity(bytes);
+    if count < 2 {
+        result = order();
+    } else {
+        for (place, order) in
+            repeat_with(|| LISTED.choose(&mut rng)).flatten().take(count).enumerate()
+        {
+            result.push(if place == 0 { b'[' } else { b',' });
+            result.extend_from_slice(order);
+        }
+        result.push(b']');
+    }
+    result.resize(bytes, b' ');
+    result
+}
+
 /// A new order. Its field names repeat, and its ids and amounts do not.
-pub(crate) fn result() -> Vec<u8> {
+fn order() -> Vec<u8> {
     let mut rng = rand::rng();
     let order = format!(
         concat!(
@@ -64,12 +90,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_are_distinct_json_of_one_size() {
-        for _ in 0..100 {
-            let order = result();
-            assert_eq!(order.len(), BYTES);
-            assert_ne!(order, result());
-            serde_json::from_slice::<serde_json::Value>(&order).unwrap();
+    fn results_are_distinct_json_of_the_requested_size() {
+        for (bytes, orders) in [(BYTES, 1), (1150, 1), (1151, 2), (20_000, 34), (100_000, 173)] {
+            let json = result(bytes);
+            assert_eq!(json.len(), bytes);
+            assert_ne!(json, result(bytes));
+            let json: serde_json::Value = serde_json::from_slice(&json).unwrap();
+            assert_eq!(json.as_array().map_or(1, Vec::len), orders);
         }
     }
 }

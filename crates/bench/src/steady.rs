@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::load::{Client, Load, Running, Workload, held, replayed};
 use crate::orders;
-use crate::payloads::PURGE_INTERVAL;
+use crate::payloads::{PURGE_INTERVAL, random_bytes};
 use crate::system::{Acquired, Expiring, TTL_MS};
 
 /// Expired records in one call of [`Expiring::delete`]. It is etcd's limit for a transaction.
@@ -34,16 +34,29 @@ pub struct Steady {
     pub duplicates: u32,
     /// How long a client holds each lease. It sends no heartbeat meanwhile.
     pub action: Duration,
+    /// The size of each result, at least [`Steady::MIN_BYTES`].
+    pub bytes: usize,
+    /// Whether the results are random bytes, which do not compress, instead of JSON.
+    pub is_random: bool,
 }
 
 impl Steady {
     /// The name of the workload, as in options and results.
     pub const NAME: &str = "steady";
 
-    /// A ttl of 30 s, a tenth duplicates, and actions that take no time.
+    /// The smallest result, which is one order.
+    pub const MIN_BYTES: usize = orders::BYTES;
+
+    /// The smallest results, a ttl of 30 s, a tenth duplicates, and actions that take no time.
     #[must_use]
     pub fn new(filled: u64) -> Self {
-        Self { filled, ttl: Duration::from_secs(30), duplicates: 10, action: Duration::ZERO }
+        let (ttl, action) = (Duration::from_secs(30), Duration::ZERO);
+        Self { filled, ttl, duplicates: 10, action, bytes: Self::MIN_BYTES, is_random: false }
+    }
+
+    /// A new result.
+    pub(crate) fn result(self) -> Vec<u8> {
+        if self.is_random { random_bytes(self.bytes) } else { orders::result(self.bytes) }
     }
 
     /// How long the load must run until records expire at its full rate.
@@ -68,9 +81,7 @@ impl Steady {
             fillers.spawn(async move {
                 for key in (first..self.filled).step_by(FILLERS).map(orders::key) {
                     let held = held(store.acquire(&key).await?)?;
-                    store
-                        .store(&key, held, orders::result(), Duration::from_millis(TTL_MS))
-                        .await?;
+                    store.store(&key, held, self.result(), Duration::from_millis(TTL_MS)).await?;
                 }
                 anyhow::Ok(())
             });
@@ -89,7 +100,7 @@ impl Steady {
     ) -> anyhow::Result<Running> {
         ensure!(self.duplicates < 100 || self.filled > 0, "duplicates alone need a filled store");
         let records = Arc::new(Records { steady: self, recent: Mutex::default() });
-        let load = Load { workload: Workload::Cycle, clients, payload: orders::BYTES };
+        let load = Load { workload: Workload::Cycle, clients, payload: self.bytes };
         Running::start_with(connections, load, |client| run(client, Arc::clone(&records))).await
     }
 }
@@ -142,7 +153,7 @@ async fn run<S: Expiring>(mut client: Client<S>, records: Arc<Records>) -> anyho
             let replay = async {
                 match store.acquire(&orders::key(number)).await? {
                     Acquired::Held(_) if since.is_some_and(|it| records.has_expired(it)) => Ok(()),
-                    acquired => replayed(&acquired, orders::BYTES),
+                    acquired => replayed(&acquired, records.steady.bytes),
                 }
             };
             client.measure(1, replay).await?;
@@ -153,7 +164,7 @@ async fn run<S: Expiring>(mut client: Client<S>, records: Arc<Records>) -> anyho
         let acquire = async { held(store.acquire(&key).await?) };
         let Some(held) = client.measure(1, acquire).await? else { continue };
         act(records.steady.action).await;
-        let (result, ttl) = (orders::result(), records.steady.ttl);
+        let (result, ttl) = (records.steady.result(), records.steady.ttl);
         let complete = async {
             let since = Instant::now();
             store.store(&key, held, result, ttl).await.map(|()| since)

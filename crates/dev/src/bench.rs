@@ -138,7 +138,7 @@ pub struct Args {
     /// measured until it finishes
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Size of each result in bytes [default: 256]
+    /// Size of each result in bytes [default: 256; with steady: 574, which is also its minimum]
     #[arg(long)]
     payload: Option<usize>,
     /// Keep results this long instead of a day, and start measuring once they expire as fast as
@@ -193,6 +193,7 @@ impl Args {
         steady.ttl = self.ttl.map_or(steady.ttl, Millis::duration);
         steady.duplicates = self.duplicates.unwrap_or(steady.duplicates);
         steady.action = self.action.map_or(steady.action, Millis::duration);
+        steady.bytes = self.payload.unwrap_or(steady.bytes);
         matches!(self.workload, Workload::Steady).then_some(steady)
     }
 }
@@ -222,7 +223,7 @@ pub async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> {
 
 async fn measured(args: &Args) -> anyhow::Result<Results> {
     check(args)?;
-    let payload = args.payload.unwrap_or(PAYLOAD);
+    let payload = args.steady().map_or(args.payload.unwrap_or(PAYLOAD), |steady| steady.bytes);
     let payloads = Payloads::new(payload)?.expiring(args.ttl.map(Millis::duration));
     let (workload, clients) = (args.workload.measured(), args.concurrency);
     let load = Load { workload, clients, payload };
@@ -313,7 +314,8 @@ fn check(args: &Args) -> anyhow::Result<()> {
         );
         let lease = Duration::from_millis(LEASE_MS);
         ensure!(steady.action < lease, "--action must be shorter than the lease of {lease:?}");
-        ensure!(args.payload.is_none(), "steady generates its own results: omit --payload");
+        let least = Steady::MIN_BYTES;
+        ensure!(steady.bytes >= least, "steady needs a --payload of at least {least}");
         ensure!(args.during != Some(During::Purge), "steady always purges: omit --during");
         ensure!(
             steady.duplicates < 100 || steady.filled > 0,
@@ -420,7 +422,7 @@ async fn filled(
     }
     let before = target.meters.read().await?;
     let took = match args.steady() {
-        Some(steady) => fill_orders(&client, args.filled..steady.filled).await?,
+        Some(steady) => fill_orders(&client, steady, args.filled).await?,
         None => fill(&client, args.fill, payloads, due).await?,
     };
     let after = target.meters.read().await?;

@@ -59,7 +59,7 @@ struct Args {
     /// How long each measurement takes, in seconds [default: 60 for steady, else 3]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: Option<u64>,
-    /// Records that are stored before steady [default: 200000]
+    /// Records that are stored before steady [default: 200000, and fewer if they are larger]
     #[arg(long, value_name = "N")]
     fill: Option<u64>,
     /// How long steady keeps its own records, and so warms up, in seconds [default: 30]
@@ -77,9 +77,12 @@ struct Args {
     /// With --consumer, the kinds of results
     #[arg(long, value_delimiter = ',', default_value = "rows,text,bytes")]
     kinds: Vec<results::Kind>,
-    /// Bytes of each result, except in steady
+    /// Bytes of each result; steady takes at least 574
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(0..=1024 * 1024))]
     payload: u32,
+    /// Give steady random results instead of JSON, as the other workloads have
+    #[arg(long)]
+    random: bool,
     /// The program `tenure`
     #[arg(long, value_name = "FILE")]
     tenure: PathBuf,
@@ -128,8 +131,10 @@ impl Args {
     }
 
     fn steady(&self) -> Steady {
-        let mut steady =
-            Steady::new(self.fill.unwrap_or(if self.quick { 10_000 } else { 200_000 }));
+        let bytes = (self.payload as usize).max(Steady::MIN_BYTES);
+        let fill = if self.quick { 10_000 } else { 200_000 } * Steady::MIN_BYTES / bytes;
+        let mut steady = Steady::new(self.fill.unwrap_or(fill as u64));
+        (steady.bytes, steady.is_random) = (bytes, self.random);
         steady.ttl = self.ttl.or(self.quick.then_some(3)).map_or(steady.ttl, Duration::from_secs);
         steady
     }
@@ -346,7 +351,8 @@ fn report(args: &Args, rounds: u32, cells: &[Cell]) -> anyhow::Result<()> {
     let json = serde_json::json!({
         "rounds": rounds,
         "seconds": seconds,
-        "steady": { "seconds": steady_seconds, "fill": steady.filled, "ttl": steady.ttl.as_secs() },
+        "steady": { "seconds": steady_seconds, "fill": steady.filled, "ttl": steady.ttl.as_secs(),
+            "payload": steady.bytes, "random": steady.is_random },
         "payload": args.payload,
         "processors": std::thread::available_parallelism().map(usize::from).ok(),
         "kernel": fs::read_to_string("/proc/sys/kernel/osrelease").ok().map(|s| s.trim().to_owned()),

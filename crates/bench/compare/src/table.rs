@@ -5,13 +5,14 @@ use comfy_table::{CellAlignment, Table, presets};
 use crate::SystemName;
 use crate::cell::Cell;
 
-const HEADER: [&str; 14] = [
+const HEADER: [&str; 15] = [
     "workload",
     "clients",
     "system",
     "ops/s",
     "x etcd",
     "x redis",
+    "x 3 redis",
     "p50 ms",
     "p99 ms",
     "server us",
@@ -40,7 +41,7 @@ pub(crate) fn of(cells: &[Cell]) -> Table {
     table
 }
 
-fn row(cell: &Cell, cells: &[Cell]) -> [String; 14] {
+fn row(cell: &Cell, cells: &[Cell]) -> [String; 15] {
     let beside = |system| {
         let peer = cells.iter().find(|other| {
             (other.system, other.workload, other.clients) == (system, cell.workload, cell.clients)
@@ -58,6 +59,7 @@ fn row(cell: &Cell, cells: &[Cell]) -> [String; 14] {
         number(cell.ops_per_s(), 0),
         beside(SystemName::Etcd),
         beside(SystemName::RedisAlways),
+        beside(SystemName::RedisReplicated),
         number(cell.median(|measured| Some(measured.p50_ms)), 2),
         number(cell.median(|measured| Some(measured.p99_ms)), 2),
         number(cell.median(|measured| measured.costs.server_cpu_us_per_op), 0),
