@@ -43,7 +43,7 @@ FORMS: dict[str, tuple[Mode, Keys]] = {
 }
 BATCH = 5
 """The requests per form and round. The machine's speed drifts, so a round must be short."""
-WARM_UP = {"express": 25, "spring": 10}
+WARM_UP = {"express": 25, "spring": 25}
 """Their just-in-time compilers need more than one round."""
 
 

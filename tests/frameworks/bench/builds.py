@@ -57,7 +57,9 @@ def spring(folder: Path, commit: str | None) -> Command:
     java.javac([APPS / "spring-bench/Application.java"], class_path, folder)
     class_path = f"{folder}:{APPS}/spring-bench:{class_path}"
     # The optimizing compiler would take minutes to settle, and its work would count as CPU time.
-    return ["java", *java.QUICK_JVM, "-Xms256m", "-cp", class_path, "tenure.bench.Application"]
+    # The quick compiler needs no profile, but by default it settles only after 1,200 requests.
+    flags = [*java.QUICK_JVM, "-XX:CompileThresholdScaling=0.05", "-Xms256m"]
+    return ["java", *flags, "-cp", class_path, "tenure.bench.Application"]
 
 
 def go(folder: Path, commit: str | None) -> Command:
