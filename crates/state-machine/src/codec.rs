@@ -112,14 +112,39 @@ pub fn decode_beginning<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeEr
 /// # Errors
 /// As [`encode_into`].
 pub fn seal<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, EncodeError> {
-    let mut bytes = Vec::new();
-    encode_after(&mut bytes, &[version, 0, 0, 0, 0], value)?;
-    let body = bytes.get(SEAL..).unwrap_or_default();
-    let checksum = crc32c::crc32c(body).to_le_bytes();
-    for (byte, sum) in bytes.iter_mut().skip(1).zip(checksum) {
-        *byte = sum;
+    Unsealed::of(value).map(|unsealed| unsealed.seal(version))
+}
+
+/// An encoding with room for its seal. A caller that may discard it saves the checksum.
+#[derive(Debug)]
+pub struct Unsealed(Vec<u8>);
+
+impl Unsealed {
+    /// Encodes `value`.
+    ///
+    /// # Errors
+    /// As [`encode_into`].
+    pub fn of<T: Serialize>(value: &T) -> Result<Self, EncodeError> {
+        let mut bytes = Vec::new();
+        encode_after(&mut bytes, &[0; SEAL], value)?;
+        Ok(Self(bytes))
     }
-    Ok(bytes)
+
+    /// The encoding of the value.
+    #[must_use]
+    pub fn encoding(&self) -> &[u8] {
+        self.0.get(SEAL..).unwrap_or_default()
+    }
+
+    /// Adds the version and the checksum, without a copy.
+    #[must_use]
+    pub fn seal(mut self, version: u8) -> Vec<u8> {
+        let [a, b, c, d] = crc32c::crc32c(self.encoding()).to_le_bytes();
+        if let Some(seal) = self.0.first_chunk_mut::<SEAL>() {
+            *seal = [version, a, b, c, d];
+        }
+        self.0
+    }
 }
 
 /// Checks and decodes a sealed value.

@@ -19,6 +19,8 @@ pub(crate) struct PeerConnection {
     pub(super) frames: Frames<ReadHalf>,
     pub(super) write: WriteHalf,
     pub(super) bytes: Vec<u8>,
+    /// How many of these bytes a stream of appends has already written.
+    pub(super) written: usize,
     /// Appends that were sent or queued, and are not answered.
     pub(super) unanswered: usize,
     /// When the next of these answers is late.
@@ -29,7 +31,7 @@ impl PeerConnection {
     pub(super) fn new(socket: Socket) -> Self {
         let Socket { read, write } = socket;
         let (frames, bytes) = (Frames::new(read), Vec::new());
-        Self { frames, write, bytes, unanswered: 0, answer_due: Instant::now() }
+        Self { frames, write, bytes, written: 0, unanswered: 0, answer_due: Instant::now() }
     }
 
     pub(super) fn push(&mut self, frame: &PeerFrame) -> io::Result<()> {

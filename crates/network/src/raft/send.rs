@@ -439,7 +439,8 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
             let Some(connection) = self.connection else {
                 return Err(broken(io::Error::from(io::ErrorKind::NotConnected)));
             };
-            let PeerConnection { frames, write, bytes, unanswered, answer_due, .. } = connection;
+            let PeerConnection { frames, write, bytes, written, unanswered, answer_due } =
+                connection;
             if *unanswered == 0 && self.input.is_none() {
                 return Ok(None);
             }
@@ -481,9 +482,12 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
                 () = sleep_until(held_until.unwrap_or(*answer_due)), if held_until.is_some() => {
                     self.send_held()?;
                 }
-                written = write.write(bytes), if !bytes.is_empty() => {
-                    let written = written.map_err(broken)?;
-                    bytes.drain(..written);
+                more = write.write(bytes.split_at(*written).1), if !bytes.is_empty() => {
+                    *written += more.map_err(broken)?;
+                    // A large append takes many writes. Moving its rest after each would be quadratic.
+                    if bytes.len() - *written < WRITE_BYTES {
+                        bytes.drain(..std::mem::take(written));
+                    }
                 }
                 // The timeout runs only while an append is in flight.
                 () = sleep_until(*answer_due), if *unanswered > 0 => {

@@ -8,17 +8,15 @@ use openraft::entry::RaftEntry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenure_state_machine::ClusterVersion;
-use tenure_state_machine::codec::{self, DecodeError};
+use tenure_state_machine::codec::{self, DecodeError, Unsealed};
 
-use super::compressed::{self, Compressed, Head};
+use super::compressed::{self, Compressed, Compressor, Head};
 use crate::disk::{Database, Family};
 use crate::encoded;
 use crate::types::{LogEntry, LogId};
 
 /// The format of sealed values in the log's database.
 const VERSION: u8 = 1;
-/// The bytes of a sealed value before its encoding: version and checksum.
-const SEAL: usize = 5;
 /// The first byte of a *stuffed* value. The same byte also follows each run of at most [`RUN`]
 /// bytes, so that the value has no long run of zeros.
 const STUFFED: u8 = 2;
@@ -52,12 +50,16 @@ pub(super) fn seal<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
 }
 
 /// `version` is the cluster version that a build must know to open the log before this entry.
-pub(super) fn seal_entry(entry: &LogEntry, version: ClusterVersion) -> io::Result<Vec<u8>> {
-    let sealed = codec::seal(VERSION, &encoded::Entry::from(entry)).map_err(io::Error::other)?;
-    let encoding = sealed.get(SEAL..).filter(|_| version >= compressed::SINCE);
-    let sealed = match encoding.and_then(|it| Compressed::of(entry.log_id.into(), it)) {
+pub(super) fn seal_entry(
+    entry: &LogEntry,
+    version: ClusterVersion,
+    compressor: &mut Compressor,
+) -> io::Result<Vec<u8>> {
+    let plain = Unsealed::of(&encoded::Entry::from(entry)).map_err(io::Error::other)?;
+    let encoding = Some(plain.encoding()).filter(|_| version >= compressed::SINCE);
+    let sealed = match encoding.and_then(|it| compressor.compress(entry.log_id.into(), it)) {
         Some(smaller) => codec::seal(compressed::VERSION, &smaller).map_err(io::Error::other)?,
-        None => sealed,
+        None => plain.seal(VERSION),
     };
     Ok(without_zero_sectors(sealed))
 }

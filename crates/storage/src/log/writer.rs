@@ -26,6 +26,7 @@ use crate::types::{LogEntry, TypeConfig, command_bytes};
 use crate::work::{Queue, Work, Worker, Workers};
 
 use super::Shared;
+use super::compressed::Compressor;
 use super::stored::{self, COMMITTED};
 use super::zeros_ahead::ZerosAhead;
 
@@ -64,7 +65,8 @@ pub(super) enum Completion {
 
 impl Writer {
     pub(super) fn start(workers: &Workers, shared: Arc<Shared>) -> io::Result<Self> {
-        workers.start("log", GroupCommit { shared, zeros: ZerosAhead::default() }).map(Self)
+        let (zeros, compressor) = Default::default();
+        workers.start("log", GroupCommit { shared, zeros, compressor }).map(Self)
     }
 
     pub(super) fn send(&self, sequence: u64, batch: Batch, done: Completion) -> io::Result<()> {
@@ -82,6 +84,7 @@ pub(super) fn stopped() -> io::Error {
 struct GroupCommit {
     shared: Arc<Shared>,
     zeros: ZerosAhead,
+    compressor: Compressor,
 }
 
 impl Work for GroupCommit {
@@ -91,7 +94,7 @@ impl Work for GroupCommit {
         let shared = &self.shared;
         let (mut group, mut bytes) = (vec![first], 0);
         let permit = shared.permit_write();
-        let gathered = gather(&mut group, more);
+        let gathered = gather(&mut group, more, &mut self.compressor);
         let written = shared.fail.check().and(gathered).and_then(|(mut batch, entries)| {
             let last = group.last().map_or(0, |write| write.sequence);
             add_committed(shared, last, &mut batch)?;
@@ -136,13 +139,17 @@ fn add_committed(shared: &Shared, sequence: u64, batch: &mut Batch) -> io::Resul
 
 /// Adds queued writes to `group`, which starts with one write. Returns the combined batch and the
 /// number of log entries in it.
-fn gather(group: &mut Vec<Write>, writes: &mut Queue<Write>) -> io::Result<(Batch, u64)> {
+fn gather(
+    group: &mut Vec<Write>,
+    writes: &mut Queue<Write>,
+    compressor: &mut Compressor,
+) -> io::Result<(Batch, u64)> {
     let (mut batch, mut count, mut bytes) = (Batch::default(), 0, 0);
     while let Some(write) = group.last_mut() {
         batch.extend(std::mem::take(&mut write.batch));
         if let Completion::Append(Appended { entries, version, .. }) = &mut write.done {
             for entry in std::mem::take(entries) {
-                let sealed = stored::seal_entry(&entry, *version)?;
+                let sealed = stored::seal_entry(&entry, *version, compressor)?;
                 batch.put(Family::Logs, stored::key(entry.log_id.index), sealed);
                 (count, bytes) = (count + 1, bytes + command_bytes(&entry));
             }

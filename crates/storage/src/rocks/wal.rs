@@ -277,6 +277,16 @@ struct IntactRecords {
 
 impl IntactRecords {
     fn of(file: &mut (impl Read + Seek)) -> io::Result<Self> {
+        Self::until(file, |_| false)
+    }
+
+    /// Whether the file's first record is intact. Reads no block after that record.
+    fn exist(file: &mut (impl Read + Seek)) -> io::Result<bool> {
+        let exists = |whole: &Self| whole.end > 0;
+        Self::until(file, exists).map(|whole| exists(&whole))
+    }
+
+    fn until(file: &mut (impl Read + Seek), is_enough: impl Fn(&Self) -> bool) -> io::Result<Self> {
         file.rewind()?;
         let mut whole = Self::default();
         let (mut block, mut is_within) = (Vec::with_capacity(BLOCK), false);
@@ -301,7 +311,7 @@ impl IntactRecords {
             // The rest of a block may be too short for a header.
             let is_done = at + HEADER > BLOCK;
             whole.broken += if is_done { BLOCK } else { at } as u64;
-            if !is_done {
+            if !is_done || is_enough(&whole) {
                 return Ok(whole);
             }
         }

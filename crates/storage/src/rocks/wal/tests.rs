@@ -34,6 +34,15 @@ fn records(rng: &mut Xoshiro256PlusPlus, count: usize) -> (Vec<u8>, Vec<usize>) 
     }))
 }
 
+#[test]
+fn the_check_for_a_first_record_reads_no_further_block() {
+    let (wal, ends) = written([vec![7; BLOCK], vec![7; 10 * BLOCK]]);
+    let mut whole = Cursor::new(&wal);
+    assert!(IntactRecords::exist(&mut whole).unwrap());
+    assert_eq!(whole.position(), 2 * BLOCK as u64);
+    assert!(!IntactRecords::exist(&mut Cursor::new(&wal[..ends[1] - 1])).unwrap());
+}
+
 /// Log files that end with zeros, and the range of each one's last record. That record begins or ends
 /// at each offset near the end of a sector or a block, and consists mostly of zeros.
 fn before_zeros() -> impl Iterator<Item = (Vec<u8>, Range<usize>)> {

@@ -125,7 +125,7 @@ impl Watch {
         for (number, head) in self.heads.iter().filter(|(_, head)| head.first_record.is_some()) {
             let mark = format!("{WRITTEN}{number}");
             // A record that is still being written may be torn by a crash, and cut off at the start.
-            if !listing.contains_key(&mark) && IntactRecords::of(&mut &head.file)?.end > 0 {
+            if !listing.contains_key(&mark) && IntactRecords::exist(&mut &head.file)? {
                 // A power cut must not take the record or the file's name, and leave the mark.
                 head.file.sync_data()?;
                 fsync(dir)?;
