@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::json;
+use tenure_api::frame::{List, Records};
 use tenure_api::{NodeRole, Refusal, View, ViewState};
 use tenure_state_machine::{Acquire, Answer, Holder, Name};
+use tenure_testing::TestCluster;
 use tenure_tests::{
     NoAnswer, Options, acquire, complete, eventually, holds_for, name, steady, token_of,
 };
@@ -219,6 +221,26 @@ async fn every_node_finds_what_is_stuck_on_an_idle_cluster() {
     // Without a leader, a node lists what it has.
     cluster.isolate(leader);
     assert_eq!(found(leader, "state=complete").await, [r#""test"/"done""#]);
+}
+
+#[tokio::test]
+async fn a_listing_of_expired_leases_has_no_other_record() {
+    let cluster = TestCluster::builder().manual_time().start().await;
+    let client = cluster.client();
+    for (key, lease_ms) in [("due", 5000), ("over", 4999), ("running", 5001)] {
+        let acquire = Acquire { lease_ms, ttl_ms: 3_600_000, ..acquire(key) };
+        client.acquire(acquire, Duration::ZERO).await.unwrap();
+    }
+    cluster.advance(Duration::from_secs(5)).await;
+    for (wants_expired, keys) in [(true, "due over"), (false, "due over running")] {
+        let all = Records { state: None, older_than_ms: 0, page_size: 10, after: None };
+        let (records, ..) = client.records_with(all, wants_expired).await.unwrap();
+        assert_eq!(Vec::from_iter(records.iter().map(|(name, _)| name.key())).join(" "), keys);
+        let (scope, prefix) = (name("due").scope().to_owned(), String::new());
+        let one = List { scope, prefix, state: None, page_size: 10, after: None };
+        let (listed, ..) = client.list_with(one, wants_expired).await.unwrap();
+        assert_eq!(Vec::from_iter(listed.iter().map(|it| it.key.as_str())).join(" "), keys);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

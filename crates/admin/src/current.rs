@@ -31,12 +31,14 @@ pub(crate) struct Lister<'a> {
     /// The cluster time at that position.
     pub(crate) now_ms: u64,
     limit: Duration,
+    /// Whether the node may leave out all but expired leases.
+    pub(crate) wants_expired: bool,
 }
 
 impl<'a> Lister<'a> {
     /// Takes whatever a node has.
     pub(crate) fn stale(client: &'a Client) -> Self {
-        Self { client, index: 0, now_ms: 0, limit: Duration::ZERO }
+        Self { client, index: 0, now_ms: 0, limit: Duration::ZERO, wants_expired: false }
     }
 
     /// Finds the present position by a linearizable read.
@@ -50,17 +52,23 @@ impl<'a> Lister<'a> {
             let (scope, key) = unused_name();
             client.get(&Name::of_record(scope, &key)?, Consistency::Linearizable).await?.1
         };
-        Ok(Self { client, index: at.index, now_ms: at.now_ms, limit: config.timeout })
+        Ok(Self {
+            client,
+            index: at.index,
+            now_ms: at.now_ms,
+            limit: config.timeout,
+            ..Self::stale(client)
+        })
     }
 
     /// As [`Client::list`].
     pub(crate) async fn list(self, page: List) -> Page<Listed, String> {
-        self.page(async || self.client.list(page.clone()).await).await
+        self.page(async || self.client.list_with(page.clone(), self.wants_expired).await).await
     }
 
     /// As [`Client::records`].
     pub(crate) async fn records(self, page: Records) -> Page<(Name, View), Name> {
-        self.page(async || self.client.records(page.clone()).await).await
+        self.page(async || self.client.records_with(page.clone(), self.wants_expired).await).await
     }
 
     /// Lists the records of a selection.

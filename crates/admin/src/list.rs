@@ -226,9 +226,13 @@ impl Listing<'_> {
         let parameters =
             [("state", state.as_str()), ("page_size", page_size.as_str()), ("page_token", token)];
         let older_than_ms = args.older_than.map_or(0, |age| age.0);
-        let lister = async || match args.stale {
-            true => Ok(Lister::stale(&self.client)),
-            false => Lister::current(&self.client, &self.config).await,
+        let lister = async || {
+            let mut lister = match args.stale {
+                true => Lister::stale(&self.client),
+                false => Lister::current(&self.client, &self.config).await?,
+            };
+            lister.wants_expired = args.expired;
+            Ok::<_, Failure>(lister)
         };
         let selection = match &self.scopes {
             Scopes::All => None,

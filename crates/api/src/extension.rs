@@ -39,7 +39,9 @@ pub enum Extension {
     },
     /// Follows an operator's complete, release or hand-over, which then takes effect only if the lease
     /// has expired and no heartbeat renews it first. Otherwise the answer is `InProgress`. A node of
-    /// 0.11.0 refuses it after any command but a complete: see [`is_unsupported`].
+    /// 0.11.0 refuses it after any request but a complete: see [`is_unsupported`].
+    ///
+    /// After a listing, it leaves out all records but those whose lease has expired.
     IfExpired,
 }
 
@@ -88,7 +90,8 @@ impl Extension {
                 }
                 check_limit(u64::from(*limit)).map(drop)
             }
-            (Self::Holder { .. }, Ask::Wait { .. }) => Ok(()),
+            (Self::Holder { .. }, Ask::Wait { .. })
+            | (Self::IfExpired, Ask::List(_) | Ask::Records(_)) => Ok(()),
             (Self::IfExpired, Ask::Command { command, .. }) if settled(command).is_some() => Ok(()),
             _ => Err(refuse(
                 None,

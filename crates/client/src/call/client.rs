@@ -484,9 +484,17 @@ impl Client {
     /// # Dropping the future
     /// The request is cancelled on the node.
     pub async fn list(&self, page: List) -> Result<(Vec<Listed>, Option<String>, At), CallError> {
-        let ask = |_| Ask::List(page.clone());
-        let Reply::List { records, next, at } =
-            self.deliver(ask, Repeat::Read, Duration::ZERO).await?.reply
+        self.list_with(page, false).await
+    }
+
+    /// As [`Client::list`]. With `wants_expired`, the node may leave out all but expired leases.
+    #[doc(hidden)]
+    pub async fn list_with(
+        &self,
+        page: List,
+        wants_expired: bool,
+    ) -> Result<(Vec<Listed>, Option<String>, At), CallError> {
+        let Reply::List { records, next, at } = self.page(Ask::List(page), wants_expired).await?
         else {
             return Err(CallError::Unavailable { last: Obstacle::WrongAnswer });
         };
@@ -506,9 +514,18 @@ impl Client {
         &self,
         page: Records,
     ) -> Result<(Vec<(Name, View)>, Option<Name>, At), CallError> {
-        let ask = |_| Ask::Records(page.clone());
+        self.records_with(page, false).await
+    }
+
+    /// As [`Client::records`]. With `wants_expired`, the node may leave out all but expired leases.
+    #[doc(hidden)]
+    pub async fn records_with(
+        &self,
+        page: Records,
+        wants_expired: bool,
+    ) -> Result<(Vec<(Name, View)>, Option<Name>, At), CallError> {
         let Reply::Records { records, next, at } =
-            self.deliver(ask, Repeat::Read, Duration::ZERO).await?.reply
+            self.page(Ask::Records(page), wants_expired).await?
         else {
             return Err(CallError::Unavailable { last: Obstacle::WrongAnswer });
         };

@@ -1,4 +1,4 @@
-//! The calls for locks, which need an extension of the frame.
+//! The calls that need an extension of the frame: those for locks, and listings of expired leases.
 
 use std::time::Duration;
 
@@ -54,6 +54,16 @@ impl Client {
         let ask = |_| extension::withdrawal(name.clone(), attempt.clone());
         let withdraw = Some(Extension::Withdraw { limit });
         self.deliver_with(withdraw, ask, Repeat::Idempotent, Duration::ZERO).await.map(drop)
+    }
+
+    /// Reads a page of a listing. During an upgrade, a node may be unable to select expired leases.
+    pub(super) async fn page(&self, ask: Ask, wants_expired: bool) -> Result<Reply, CallError> {
+        let read = |only| self.deliver_with(only, |_| ask.clone(), Repeat::Read, Duration::ZERO);
+        let delivered = match read(wants_expired.then_some(Extension::IfExpired)).await {
+            Err(CallError::Refused(why)) if extension::is_unsupported(&why) => read(None).await,
+            delivered => delivered,
+        };
+        Ok(delivered?.reply)
     }
 
     /// The record, if it has a valid lease. Waits up to `wait` for a token other than `known`.

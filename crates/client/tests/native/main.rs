@@ -16,6 +16,7 @@ mod endings;
 mod guards;
 mod home;
 mod lease;
+mod listings;
 mod locks;
 mod many;
 #[path = "../../../transport/tests/played/mod.rs"]

@@ -4,10 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_api::extension::{Extension, is_unsupported};
 use tenure_api::frame::{Ask, List, Phase, Records, Reply};
 use tenure_api::{Listed, Refusal, View, ViewState};
 use tenure_state_machine::access::{Grants, Need, ScopePattern, Verb};
-use tenure_state_machine::{Name, Record, Via, visible};
+use tenure_state_machine::{Name, Record, State, Via, visible};
 use tenure_storage::{Applied, Page, StateStore};
 use tokio::time::{Instant, timeout_at};
 
@@ -59,9 +60,13 @@ pub(super) async fn all_scopes(
         router.leader.refresh_clock(soon.answer).await;
     } else if origin.reach == Reach::Cluster
         && let Some(leader) = router.other_leader()
-        && let Ok(reply) = router.forward(&leader, admitted, soon).await
     {
-        return Ok((reply, Via::Forwarded));
+        match router.forward(&leader, admitted, soon).await {
+            Ok(reply) => return Ok((reply, Via::Forwarded)),
+            // The client asks again without the extension.
+            Err(Undecided::Refused(why)) if is_unsupported(&why) => return Err(why),
+            Err(_) => {}
+        }
     }
     let via = via_own_state(router, *deadlines).await;
     let grants = router.grants(origin.authority, deadlines.answer).await?;
@@ -73,7 +78,8 @@ pub(super) async fn all_scopes(
     if via != Via::Leader && !may_be_stale {
         return Err(Refusal::NoLeader);
     }
-    Ok((self::records(router, records, grants).await?, via))
+    let filter = Filter::of(admitted, records.state, records.older_than_ms);
+    Ok((self::records(router, records, filter, grants).await?, via))
 }
 
 /// Reads one record.
@@ -119,7 +125,7 @@ pub(super) async fn list(
     authorize(router, admitted).await?;
     Box::pin(refresh_clock(router, admitted.origin, admitted.deadlines.answer)).await;
     let via = via_own_state(router, admitted.deadlines).await;
-    let list = list.clone();
+    let (list, filter) = (list.clone(), Filter::of(admitted, list.state, 0));
     let read = scan(router, move |state| {
         let stored = |key: &str| {
             let mut stored = Name::scope_prefix(&list.scope);
@@ -129,7 +135,7 @@ pub(super) async fn list(
         let prefix = stored(&list.prefix);
         let after = list.after.as_deref().map(stored);
         let page = page(&prefix, after.as_deref(), list.page_size);
-        let (records, next, applied) = read_page(state, page, list.state, 0)?;
+        let (records, next, applied) = read_page(state, page, filter)?;
         let listed = |(name, view): (Name, View)| Listed { key: name.key().to_owned(), view };
         let records = records.into_iter().map(listed).collect();
         let next = next.map(|name| name.key().to_owned());
@@ -143,9 +149,10 @@ pub(super) async fn list(
 async fn records(
     router: &Router,
     records: &Records,
+    filter: Filter,
     grants: Option<Grants>,
 ) -> Result<Reply, Refusal> {
-    let Records { state: phase, older_than_ms, page_size, after } = records.clone();
+    let Records { page_size, after, .. } = records.clone();
     let read = scan(router, move |state| {
         let is_hidden = |name: &Name| {
             let need = Need::Scope(name.scope(), Verb::List);
@@ -154,7 +161,7 @@ async fn records(
         let mut after = after.map(|name| name.as_stored().to_vec());
         loop {
             let page = page(&[], after.as_deref(), page_size);
-            let (mut records, mut next, applied) = read_page(state, page, phase, older_than_ms)?;
+            let (mut records, mut next, applied) = read_page(state, page, filter)?;
             records.retain(|(name, _)| !is_hidden(name));
             if let Some(hidden) = next.take_if(|next| is_hidden(next)) {
                 after = grants.as_ref().and_then(|grants| next_listed(grants, hidden.scope()));
@@ -210,20 +217,34 @@ fn page<'a>(prefix: &'a [u8], after: Option<&'a [u8]>, page_size: u32) -> Page<'
 /// The records of a page without their payloads, and the name to continue after.
 type Found = (Vec<(Name, View)>, Option<Name>, Applied);
 
-/// Reads the visible records of a page that are in the state `phase` and were acquired at least
-/// `older_than_ms` ago.
-fn read_page(
-    state: &StateStore,
-    page: Page<'_>,
+/// Which of the visible records a listing wants.
+#[derive(Debug, Clone, Copy)]
+struct Filter {
     phase: Option<Phase>,
+    /// The minimum time since the acquire.
     older_than_ms: u64,
-) -> io::Result<Found> {
-    let is_wanted = |record: &Record, applied: Applied| {
-        visible(Some(record), applied.clock_ms).is_some()
-            && phase.is_none_or(|wanted| Phase::of(record) == wanted)
-            && applied.clock_ms.saturating_sub(record.acquired_ms) >= older_than_ms
-    };
-    let (records, next, applied) = match phase {
+    only_expired: bool,
+}
+
+impl Filter {
+    fn of(admitted: &Admitted, phase: Option<Phase>, older_than_ms: u64) -> Self {
+        let only_expired = admitted.extension == Some(Extension::IfExpired);
+        Self { phase, older_than_ms, only_expired }
+    }
+
+    fn wants(self, record: &Record, now_ms: u64) -> bool {
+        let has_expired = matches!(record.state, State::InProgress { lease_until_ms, .. } if lease_until_ms <= now_ms);
+        visible(Some(record), now_ms).is_some()
+            && self.phase.is_none_or(|wanted| Phase::of(record) == wanted)
+            && now_ms.saturating_sub(record.acquired_ms) >= self.older_than_ms
+            && (has_expired || !self.only_expired)
+    }
+}
+
+/// Reads the wanted records of a page.
+fn read_page(state: &StateStore, page: Page<'_>, filter: Filter) -> io::Result<Found> {
+    let is_wanted = |record: &Record, applied: Applied| filter.wants(record, applied.clock_ms);
+    let (records, next, applied) = match filter.phase {
         Some(Phase::InProgress) => state.list_in_progress(page, is_wanted)?,
         Some(Phase::Complete) | None => state.list(page, is_wanted)?,
     };
