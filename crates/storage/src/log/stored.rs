@@ -56,7 +56,7 @@ pub(super) fn seal_entry(
     compressor: &mut Compressor,
 ) -> io::Result<Vec<u8>> {
     let plain = Unsealed::of(&encoded::Entry::from(entry)).map_err(io::Error::other)?;
-    let encoding = Some(plain.encoding()).filter(|_| version >= compressed::SINCE);
+    let encoding = (version >= compressed::SINCE).then_some(plain.encoding());
     let sealed = match encoding.and_then(|it| compressor.compress(entry.log_id.into(), it)) {
         Some(smaller) => codec::seal(compressed::VERSION, &smaller).map_err(io::Error::other)?,
         None => plain.seal(VERSION),
