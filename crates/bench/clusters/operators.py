@@ -49,8 +49,8 @@ def renewed_leases(node: Node, count: int) -> Iterator[None]:
     for commands in batches:
         for lease, grant in zip(commands, batch(node, "acquire", commands), strict=True):
             lease["token"] = grant["token"]
-    turns = itertools.cycle(batches)
-    with disks.repeating(lambda: batch(node, "extend", next(turns)), LEASE_MS / 3000 / len(batches)):
+    turns, pause = itertools.cycle(batches), LEASE_MS / 1000 / 3 / len(batches)
+    with disks.repeating(lambda: batch(node, "extend", next(turns)), pause):
         yield
 
 
