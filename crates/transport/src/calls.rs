@@ -178,9 +178,6 @@ async fn write_requests<W: AsyncWrite + Unpin>(calls: &Calls, write: &mut W) -> 
     loop {
         calls.take_unsent(&mut bytes);
         if bytes.is_empty() {
-            // Only now, because a busy connection would have to grow its buffers for each write.
-            bytes.shrink_to(KEPT_BYTES);
-            calls.lock().unsent.shrink_to(KEPT_BYTES);
             calls.pushed.notified().await;
             // Yield, so that other ready callers can add their frames to the same write.
             tokio::task::yield_now().await;
@@ -190,6 +187,7 @@ async fn write_requests<W: AsyncWrite + Unpin>(calls: &Calls, write: &mut W) -> 
             return Broken::from(error);
         }
         bytes.clear();
+        bytes.shrink_to(KEPT_BYTES);
     }
 }
 

@@ -30,9 +30,9 @@ use super::compressed::Compressor;
 use super::stored::{self, COMMITTED};
 use super::zeros_ahead::ZerosAhead;
 
-/// A group takes no more writes once it has this many bytes. With its last write it should stay below
-/// 8 MiB: jemalloc returns larger buffers to the kernel, so each group would fault in new pages.
-const GROUP_BYTES: usize = 4 * 1024 * 1024;
+/// A group takes no more writes once it has this many bytes. Syncing that much takes tens of
+/// milliseconds.
+const GROUP_BYTES: usize = 8 * 1024 * 1024;
 
 /// The handle of the writer. Dropping it waits until all submitted writes are done.
 #[derive(Debug)]

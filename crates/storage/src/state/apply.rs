@@ -30,9 +30,8 @@ use super::{Changed, Meta, Shared, StateStore, memtables};
 
 /// The maximum number of entries in one step.
 pub(super) const STEP_ENTRIES: usize = 256;
-/// A step takes no more entries once its commands have this many bytes. That keeps the batch of a
-/// flush below 8 MiB, which is the largest buffer that jemalloc reuses.
-pub(super) const STEP_BYTES: usize = 2 * 1024 * 1024;
+/// A step takes no more entries once its commands have this many bytes.
+pub(super) const STEP_BYTES: usize = 4 * 1024 * 1024;
 
 /// Names of the records that the entries address. A purge names no records.
 pub(crate) fn names<'a>(entries: impl IntoIterator<Item = &'a LogEntry>) -> Vec<&'a Name> {
