@@ -142,14 +142,6 @@ func TestCloseCancelsAWaitingLockAndWithdrawsIt(t *testing.T) {
 	is(t, <-failed, tenure.ErrClosed)
 }
 
-func TestAClusterThatIsNotFinalizedRefusesInItsOwnWords(t *testing.T) {
-	c := clientOf(tenure.Config{}, start(t, refusing(409, notFinalized)))
-	says(t, c.Lock(ctx, "s", "k", nothing, tenure.WithLimit(2)), "finalize it")
-	for _, err := range c.Holders(ctx, "s", "k") {
-		says(t, err, "finalize it")
-	}
-}
-
 func TestBadOptionsOfALockAreRefused(t *testing.T) {
 	for _, option := range []tenure.Option{tenure.WithLimit(0), tenure.WithLimit(257), tenure.WithMaxHold(600), tenure.WithAttempt("a"), tenure.WithHolder("\xff")} {
 		is(t, client.Lock(ctx, "s", "k", nothing, option), tenure.ErrInvalidArgument)

@@ -19,12 +19,10 @@ func TestOnceManyKeepsTheOrder(t *testing.T) {
 		opts  []tenure.Option
 		want  []tenure.Status
 	}{
-		"a failure stops it":     {"fails", inOrder, []tenure.Status{failed, waits}},
-		"a held item stops it":   {"held", inOrder, []tenure.Status{busy, waits}},
-		"an invalid key passes":  {"undefined", inOrder, []tenure.Status{failed, ran}},
-		"a mismatch passes":      {"reused", []tenure.Option{tenure.WithInOrder(), tenure.WithFingerprint(strings.Repeat("a", 16))}, []tenure.Status{failed, ran}},
-		"independent items pass": {"fails", []tenure.Option{tenure.WithIndependent()}, []tenure.Status{failed, ran}},
-		"concurrent items pass":  {"fails", []tenure.Option{tenure.WithConcurrency(2)}, []tenure.Status{failed, ran}},
+		"a failure stops it":    {"fails", inOrder, []tenure.Status{failed, waits}},
+		"a held item stops it":  {"held", inOrder, []tenure.Status{busy, waits}},
+		"a mismatch passes":     {"reused", []tenure.Option{tenure.WithInOrder(), tenure.WithFingerprint(strings.Repeat("a", 16))}, []tenure.Status{failed, ran}},
+		"concurrent items pass": {"fails", []tenure.Option{tenure.WithConcurrency(2)}, []tenure.Status{failed, ran}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			scope := newScope()
@@ -38,17 +36,6 @@ func TestOnceManyKeepsTheOrder(t *testing.T) {
 				is(t, errOf(client.Get(t.Context(), scope, "next")), tenure.ErrAbsent)
 			}
 		})
-	}
-}
-
-func TestAStoppedOnceManyReportsEveryItem(t *testing.T) {
-	keys := []string{"fails"}
-	for i := range 1500 {
-		keys = append(keys, tenure.KeyOf(i))
-	}
-	outcomes, _ := tenure.OnceMany(t.Context(), tenuretest.Start(t).Client(), newScope(), keys, strings.Clone, failing, tenure.WithInOrder())
-	for _, o := range outcomes[1:] {
-		equal(t, o.Status, tenure.NotStarted)
 	}
 }
 

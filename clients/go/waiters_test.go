@@ -1,13 +1,11 @@
 package tenure_test
 
 import (
-	"context"
 	"encoding/json"
 	"io"
 	"net/http"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -59,24 +57,4 @@ func TestEveryWaiterReachesItsQueueThroughBoundedConnections(t *testing.T) {
 	if most > connections || time.Since(began) > 50*time.Second {
 		t.Errorf("%d requests waited at a time, and the last began after %v", most, time.Since(began))
 	}
-}
-
-func TestAWaiterThatLeavesAFollowerSkipsTheFrozenNode(t *testing.T) {
-	t.Parallel()
-	var acquires atomic.Int64
-	frozen := start(t, &node{intercept: func(_ http.ResponseWriter, r *http.Request) bool {
-		if r.URL.Path == "/v1/cluster" {
-			return false
-		}
-		if io.Copy(io.Discard, r.Body); r.URL.Path == "/v1/acquire" {
-			acquires.Add(1)
-		}
-		<-r.Context().Done()
-		return true
-	}})
-	leaderless := start(t, refusing(503, `{"outcome":"refused","code":"no_leader"}`))
-	limited, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	is(t, clientOf(tenure.Config{}, leaderless, frozen, start(t, &node{})).Lock(limited, "s", "k", nothing), nil)
-	equal(t, acquires.Load(), 0)
 }

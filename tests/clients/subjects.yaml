@@ -15,6 +15,8 @@ rust:
       http: the client speaks the native protocol
       stay-at-gateway: &silent-follower a waiter leaves any node but the leader if it misses a probe
       doubt-with-holder: &last-response after a resend, a call reports the last response
+      probe-after-greeting: &greeted a waiter goes to a node that has just responded to its greeting
+      refusal-code: a refusal is an enum, and its message has no code
       fork: a process with a Tokio runtime cannot fork
       lease/see-exit: a drop does not tell how its block was left
       unstarted: an iterator or a future as a result does not compile
@@ -41,6 +43,7 @@ rust-blocking:
     <<: *rust
     middleware: tower is asynchronous
     cancel: nothing cuts a thread off
+    stop-as-loss: &own-error an action that stops for its lost lease fails with its own error
     call-in-task: &thread-per-call the driver makes each call in its own thread
 
 python-threads:
@@ -54,6 +57,7 @@ python-threads:
       cancel-by-close: a waiting lock raises Unavailable
       stay-lost: a late heartbeat renews a lease whose loss nobody has seen
       middy: Middy is a library for Node.js
+    see-hang-up: WSGI does not report that a caller has left
     cancel-early: an interrupt reaches only the main thread, so a driver can raise it only at a gate
     call-in-task: *thread-per-call
 
@@ -81,6 +85,7 @@ typescript:
   frameworks: [express, fastify, hono]
   databases: {pg: [postgresql]}
   cannot:
+    probe-after-greeting: *greeted
     fork: Node.js does not fork
     close-connections: &stays-usable the client stays usable after close, and its idle connections end by their timeout
     close-before-withdrawal: *stays-usable
@@ -104,6 +109,7 @@ java-blocking:
       reset: the JDK's HTTP client does not expose its sockets
       stay-at-gateway: *silent-follower
       doubt-with-holder: *last-response
+      probe-after-greeting: *greeted
       fork: a JVM does not fork
       call-in-task: *thread-per-call
       lock/share-threads: each of up to 1,024 waiting locks has a thread for its connection
@@ -117,6 +123,7 @@ java-futures:
   databases: {jdbc: [postgresql]}
   cannot:
     <<: *java
+    stop-as-loss: *own-error
     see-nesting: a future's later stages run on any thread, so a nested call looks like a duplicate
 
 go:
@@ -150,6 +157,7 @@ java-servlet:
     powertools: *filter
     lock: *filter
     consume: *filter
+    see-hang-up: a servlet container does not report that a caller has left
 
 proxy:
   language: proxy

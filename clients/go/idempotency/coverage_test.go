@@ -72,21 +72,3 @@ func TestAnExcludedPathPassesBeforeThePrincipal(t *testing.T) {
 	_, err := idempotency.New(client, "shop", nobody, idempotency.Options{Exclude: []string{"login"}})
 	equal(t, err.(*tenure.RefusedError).Field, "Exclude")
 }
-
-func TestARetryIsReplayedAfterARedirectThatChangesTheTrailingSlash(t *testing.T) {
-	client := tenuretest.Start(t).Client()
-	for from, to := range map[string]string{"/items?a=/": "/items/?a=/", "/items/": "/items"} {
-		var app http.Handler
-		count := counting()
-		app = middleware(client, idempotency.Options{}).Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.RequestURI == from {
-				w.WriteHeader(http.StatusTemporaryRedirect)
-				return
-			}
-			equal(t, []string{send(app, from, "k"), send(app, "/other", "k")}, []string{"409", "422"})
-			count(w, r)
-		}))
-		equal(t, []string{send(app, from, "k"), send(app, to, "k")}, []string{"307 ", "200 1"})
-		equal(t, []string{send(app, from, "k"), send(app, "/other", "k"), send(app, "/items//?b", "k")}, []string{"200 1", "422", "422"})
-	}
-}

@@ -12,25 +12,11 @@ import pytest
 
 from cluster import PATIENCE
 from scripted import Node
-from tenure import LeaseLost, Ran, current_lease
+from tenure import Ran, current_lease
 
 
 def endings(node: Node) -> list[str]:
     return [send.path.removeprefix("/v1/") for send in node.sends if send.path != "/v1/acquire"]
-
-
-@pytest.mark.parametrize(
-    ("on_error", "sent"), [("keep", []), ("release", ["abandon"]), (None, ["abandon"])]
-)
-def test_keep_holds_after_max_hold(on_error: Any, sent: list[str]) -> None:
-    async def main() -> None:
-        async with node.async_client() as client:
-            with pytest.raises(LeaseLost, match="max_hold"):
-                await client.once("s", "k", asyncio.Event().wait, max_hold=0.01, on_error=on_error)
-
-    node = Node()
-    asyncio.run(main())
-    assert endings(node) == sent
 
 
 def test_a_cancellation_before_max_hold_abandons_in_spite_of_keep() -> None:

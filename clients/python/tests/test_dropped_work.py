@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import threading
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
@@ -37,14 +36,6 @@ def test_no_item_starts_after_one_that_has_failed(
     assert applied == [(5, False), (10, False), (20, False)]
 
 
-@pytest.mark.parametrize(("independent", "last"), [(False, "NotStarted"), (True, "Ran")])
-def test_an_item_in_progress_stops_the_rest(
-    client: Client, key: str, independent: bool, last: str
-) -> None:
-    client.acquire(key, "a")
-    assert kinds(client.once_many(key, "ab", str, str, independent=independent)) == ["Busy", last]
-
-
 @pytest.mark.parametrize("items", ["", "ab"])
 def test_a_sequential_call_must_say_whether_order_matters(items: str) -> None:
     node = Node()
@@ -52,31 +43,6 @@ def test_a_sequential_call_must_say_whether_order_matters(items: str) -> None:
     with pytest.raises(InvalidArgument, match=r"independent=True.*independent=False") as refused:
         untyped.once_many("s", items, str, str)
     assert (refused.value.field, node.sends) == ("independent", [])
-
-
-def test_one_bad_address_does_not_stop_independent_mails(client: Client, key: str) -> None:
-    def mail(user: int) -> None:
-        if user == 2:
-            raise ValueError("no such address")
-        sent.append(user)
-
-    sent: list[int] = []
-    for _ in range(2):
-        assert client.once_many(key, range(5), str, mail, independent=True).committable == 2
-    assert sent == [0, 1, 3, 4]
-
-
-@pytest.mark.parametrize("step", [1, -1], ids=["same order", "opposite order"])
-def test_two_workers_share_independent_items(client: Client, key: str, step: int) -> None:
-    def work(users: range) -> None:
-        start.wait()
-        client.once_many(key, users, str, sent.append, independent=True)
-
-    sent: list[int] = []
-    start, users = threading.Barrier(2), range(300)
-    with ThreadPoolExecutor(2) as pool:
-        list(pool.map(work, [users, users[::step]]))
-    assert sorted(sent) == list(users)
 
 
 def test_an_item_that_no_delivery_can_help_does_not_stop_the_rest(client: Client, key: str) -> None:

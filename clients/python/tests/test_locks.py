@@ -11,17 +11,14 @@ from typing import Any
 import pytest
 
 from cluster import PATIENCE, wait_for
-from scripted import LOST, NOT_FINALIZED, Node, respond
+from scripted import LOST, Node, respond
 from tenure import (
-    Absent,
     AlreadyInProgress,
     AsyncClient,
-    Holder,
     InvalidArgument,
     LeaseLost,
     OutcomeUnknown,
     Ran,
-    Refused,
     Unavailable,
     current_lease,
 )
@@ -80,18 +77,6 @@ def test_a_withdrawal_is_repeated_for_a_delayed_request(monkeypatch: pytest.Monk
     wait_for(lambda: node.count("/v1/withdraw") == 2, "the repeat")
 
 
-def test_a_cluster_that_is_not_finalized_refuses_in_its_own_words() -> None:
-    node = Node()
-    for path in ("/v1/acquire_slot", "/v1/holder"):
-        node.answers[path] = lambda: respond(409, NOT_FINALIZED)
-    with node.client() as client:
-        with pytest.raises(Refused, match="finalize it") as refused:
-            client.lock("s", "k", limit=2).__enter__()
-        assert refused.value.code == "version_not_finalized"
-        with pytest.raises(Refused, match="finalize it"):
-            next(client.holders("s", "k"))
-
-
 @pytest.mark.parametrize(
     "bad", [{"limit": 0}, {"limit": 257}, {"limit": True}, {"timeout": -1}, {"max_hold": 0}]
 )
@@ -147,15 +132,6 @@ def test_a_hung_thread_loses_its_key_after_max_hold(store: Cluster, key: str) ->
         client.once("s", key, hang, lease=0.5, max_hold=0.01)
 
 
-def test_an_error_frees_a_lock_that_was_taken_over(store: Cluster, key: str) -> None:
-    with store.client() as client:
-        client.lease("s", key).abandon()
-        with pytest.raises(AlreadyInProgress), client.lock("s", key):
-            with client.lock("s", key, timeout=0):
-                pytest.fail("it is not reentrant")
-        assert isinstance(client.get("s", key), Absent)
-
-
 def test_closing_the_client_cancels_its_waiters(store: Cluster, key: str) -> None:
     def wait() -> None:
         with threads.lock("s", key):
@@ -193,15 +169,6 @@ def test_a_semaphore_admits_its_limit_and_keeps_its_slots(store: Cluster, key: s
         assert not list(client.list("s", prefix=key))
 
 
-def test_holders_follows_the_leader(store: Cluster, key: str) -> None:
-    with store.client() as client:
-        holders = client.holders("leaders", key)
-        assert next(holders) is None
-        with client.lock("leaders", key, holder="10.0.0.5:80") as lock:
-            assert next(holders) == Holder(lock.token, "10.0.0.5:80")
-        assert next(holders) is None
-
-
 def test_callers_with_deadlines_never_leave_the_lock_idle(store: Cluster, key: str) -> None:
     async def take_turns(client: AsyncClient, deadline: float) -> None:
         async def turn() -> None:
@@ -227,22 +194,6 @@ def test_callers_with_deadlines_never_leave_the_lock_idle(store: Cluster, key: s
 
     holding = threading.Lock()
     asyncio.run(main())
-
-
-def test_more_waiters_than_the_pool_of_duplicates_all_queue_on_the_node(store: Cluster) -> None:
-    async def contend() -> None:
-        async with AsyncClient(store.endpoints) as client:
-
-            async def take_turn() -> None:
-                async with client.lock("s", "crowded"):
-                    pass
-
-            async with client.lock("s", "crowded"):
-                turns = asyncio.gather(*(take_turn() for _ in range(40)))
-                await asyncio.to_thread(waiters, store, 40)
-            await turns
-
-    asyncio.run(contend())
 
 
 @pytest.mark.parametrize("took_over", [False, True])

@@ -130,19 +130,6 @@ def test_duplicates_on_three_instances_run_the_handler_once(start: Start, store:
     assert sum("idempotent-replayed" in answer.headers for answer in answers) == 11
 
 
-@pytest.mark.parametrize("start", list(ASGI), indirect=True)
-def test_a_duplicate_that_hangs_up_leaves_the_queue(start: Start, store: Cluster) -> None:
-    pay = Payments(gated=True)
-    service = start(pay, wait=60)
-    first = service.send()
-    pay.begun()
-    with contextlib.closing(service.send()):
-        waiters(store, 1)
-    waiters(store, 0)
-    pay.go.set()
-    check(read(first), status=201, body="paid 1")
-
-
 def test_a_body_in_chunks_is_the_same_body(start: Start) -> None:
     pay, body = Payments(), "x" * 300_000
     service = start(pay, request_limit=len(body))
@@ -150,14 +137,6 @@ def test_a_body_in_chunks_is_the_same_body(start: Start) -> None:
     check(service.ask(body=body), status=201, body="paid 1", replayed=True)
     check_problem(service.ask(body=body + "x", chunked=True), status=413, code="body_too_large")
     assert pay.bodies == [body.encode()]
-
-
-def test_a_stream_is_replayed_and_a_large_one_passes_through(start: Start) -> None:
-    service = start(lambda body: Handled(200, ["abc"] * int(body)), response_limit=30)
-    for replayed in (False, True):
-        check(service.ask(body="10"), status=200, body="abc" * 10, replayed=replayed)
-    check(service.ask(keys=["large"], body="20"), status=200, body="abc" * 20)
-    check_problem(service.ask(keys=["large"], body="20"), status=409, code="response_not_kept")
 
 
 def test_after_a_response_that_breaks_off_the_retry_runs_and_is_told(start: Start) -> None:
@@ -206,13 +185,6 @@ def test_a_handler_that_stops_for_its_lost_lease_asks_for_a_retry(start: Start) 
     check_problem(start(pay).ask(), status=503, code="lease_lost", outcome="unknown")
 
 
-def test_without_the_store_nothing_runs(start: Start, store: Cluster) -> None:
-    pay = Payments()
-    store.answer("storage_full", "acquire")
-    check_problem(start(pay).ask(), status=503, code="store_unreachable", outcome="refused")
-    assert not pay.bodies
-
-
 def test_a_credential_for_other_scopes_logs_the_role_that_is_needed(
     start: Start, store: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -223,40 +195,8 @@ def test_a_credential_for_other_scopes_logs_the_role_that_is_needed(
     assert not pay.bodies
 
 
-def test_a_response_that_is_refused_is_marked_and_recorded_later(
-    start: Start, store: Cluster
-) -> None:
-    service = start(Payments(), wait=PATIENCE)
-    store.answer("storage_full", "complete", times=2)
-    check(service.ask(), status=201, body="paid 1", recorded="false")
-    check(service.ask(), status=201, body="paid 1", replayed=True)
-
-
-def test_a_handler_that_has_outlasted_its_heartbeats_is_recorded(
-    start: Start, store: Cluster
-) -> None:
-    def pay(_: bytes) -> Handled:
-        lease = current_lease()
-        assert lease is not None
-        fault = store.lose_request("extend", times=1000)
-        wait_for(lambda: lease.lost.is_set() and store.fired(fault), "the heartbeats fail")
-        return Handled(201, "paid")
-
-    service = start(pay, lease=0.6)
-    for replayed in (False, True):
-        check(service.ask(), status=201, body="paid", replayed=replayed)
-
-
 def test_a_response_whose_record_was_stolen_is_marked(
     start: Start, store: Cluster, key: str
 ) -> None:
     store.steal(scope_of(key, "ada"), "k", "complete")
     check(start(Payments()).ask(), status=201, body="paid 1", recorded="false")
-
-
-def test_a_record_that_is_no_response_is_not_run_again(
-    start: Start, store: Cluster, key: str
-) -> None:
-    with store.client() as client:
-        client.once(scope_of(key, "ada"), "k", lambda: "foreign")
-    check_problem(start(Payments()).ask(), status=500, code="record_unreadable")

@@ -8,7 +8,6 @@ import pickle
 import signal
 import subprocess
 import sys
-import threading
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -57,15 +56,6 @@ class Sink:
 
     async def later(self) -> Any:
         return self()
-
-
-@pytest.mark.parametrize("result", [None, "", 0, [], False])
-def test_results_that_look_like_nothing_are_results(
-    client: Client, key: str, result: object
-) -> None:
-    sink = Sink(result)
-    assert client.once("once", key, sink) == Ran(result)
-    assert client.once("once", key, sink) == Replayed(result)
 
 
 def test_a_decorated_function_runs_once_for_its_arguments(client: Client, key: str) -> None:
@@ -174,26 +164,6 @@ def test_a_duplicate_that_may_not_wait_is_told_who_runs_it(client: Client, key: 
         return "ok"
 
     assert client.once("once", key, outer) == Ran("ok")
-
-
-def test_after_an_exception_a_waiting_duplicate_has_its_own_try(client: Client, key: str) -> None:
-    begun, go = threading.Event(), threading.Event()
-    sink = Sink("second")
-
-    def fail() -> None:
-        begun.set()
-        go.wait()
-        raise RuntimeError("first")
-
-    with concurrent.futures.ThreadPoolExecutor(2) as threads:
-        first = threads.submit(lambda: client.once("once", key, fail))
-        begun.wait()
-        second = threads.submit(lambda: client.once("once", key, sink, wait=20))
-        wait_for(second.running, "the second waits")
-        go.set()
-        with pytest.raises(RuntimeError, match="first"):
-            first.result()
-        assert second.result() == Ran("second")
 
 
 @pytest.mark.usefixtures("few_tries")

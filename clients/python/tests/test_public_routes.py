@@ -1,15 +1,14 @@
 """Requests without a user, excluded paths and trailing slashes, on each framework."""
 
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import Any
 
 import pytest
 
-from cluster import PATIENCE, Cluster
+from cluster import Cluster
 from scripted import Node, respond
-from services import ASGI, WSGI, Handled, Service, read, serve_asgi, serve_wsgi
+from services import ASGI, WSGI, Handled, Service, serve_asgi, serve_wsgi
 from tenure import AsyncClient, Client, InvalidArgument, current_lease, wsgi
 from tenure._internal.idempotency.identity import identity_of
 from tenure.idempotency import Options
@@ -68,31 +67,6 @@ def test_an_excluded_path_passes(serve: Serve) -> None:
 def test_a_path_that_cannot_match_is_refused_at_startup(exclude: Any) -> None:
     with pytest.raises(InvalidArgument, match="exclude"):
         wsgi.Idempotency(print, Node().client(), "s", str, Options(exclude=exclude))  # type: ignore[arg-type]
-
-
-@pytest.mark.parametrize(("first", "retry"), [("/a/?q=/", "/a?q=/"), ("/a", "/a/")])
-def test_a_retry_may_differ_in_its_trailing_slash(serve: Serve, first: str, retry: str) -> None:
-    def handler(_: bytes) -> Handled:
-        assert not begun.is_set()
-        begun.set()
-        assert go.wait(PATIENCE)
-        return Handled(201, "made")
-
-    begun, go, service = threading.Event(), threading.Event(), serve(handler)
-    running = service.send(path=first)
-    assert begun.wait(PATIENCE)
-    try:
-        assert (service.ask(path=retry).status, service.ask(path="/b").status) == (409, 422)
-    finally:
-        go.set()
-    assert read(running).status == 201
-    replay = service.ask(path=retry)
-    assert (replay.status, replay.body, replay.headers["idempotent-replayed"]) == (
-        201,
-        "made",
-        "true",
-    )
-    assert service.ask(path=retry, body="600").status == 422
 
 
 def test_a_record_that_vanishes_is_acquired_with_the_requests_own_fingerprint() -> None:

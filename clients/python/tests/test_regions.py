@@ -5,7 +5,7 @@ import time
 import pytest
 
 from scripted import AT, EXTENDED, LOST, RELEASED, Node, respond
-from tenure import Client, Extend, InvalidArgument, OutcomeUnknown, Release
+from tenure import Client, Extend, InvalidArgument, Release
 from tenure._internal.call.steps import Event, Send
 from tenure._internal.value.defaults import SEND_TIMEOUT
 
@@ -47,16 +47,6 @@ class Slow(Regions):
     def answer(self, send: Send) -> Event:
         self.now += send.budget if send.address.host in self.down else 0
         return super().answer(send)
-
-
-def test_a_node_that_takes_all_the_time_of_a_call_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    nodes = Slow(monkeypatch)
-    nodes.of_us.acquire("s", "k")
-    nodes.down.add("us")
-    with pytest.raises(OutcomeUnknown):
-        nodes.of_us.acquire("s", "k", timeout=2)
-    nodes.of_us.acquire("s", "k", timeout=2)
-    assert nodes.hosts("/v1/acquire") == ["us", "us", "eu"]
 
 
 @pytest.mark.parametrize(

@@ -1,9 +1,7 @@
-"""Tests of waiters that outnumber their sockets, and of the node that a waiter moves to.
-tests/clients has the slow and the frozen leader."""
+"""Tests of waiters that outnumber their sockets."""
 
 import asyncio
 import contextlib
-import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
@@ -17,13 +15,8 @@ from tenure import AsyncClient, Client, testing
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from proxy import Proxy
 
 KINDS = pytest.mark.parametrize("kind", [Client, AsyncClient])
-SOME_KINDS = pytest.mark.parametrize(
-    "kind", [Client] if os.environ.get("TENURE_TEST_SHORT") else [Client, AsyncClient]
-)
-"""For slow tests of code that both clients share."""
 
 
 @contextlib.contextmanager
@@ -90,19 +83,3 @@ def test_a_lock_gets_its_turn_although_other_locks_have_all_sockets(
                 done.set()
         for one in contending:
             one.result()
-
-
-@SOME_KINDS
-def test_a_waiter_that_leaves_a_node_passes_over_a_frozen_one(
-    kind: Any, client: Client, key: str, proxies: list[Proxy]
-) -> None:
-    first, frozen, _ = proxies
-    token = hold(client, key)
-    frozen.fault("hold", "/livez", times=1000)
-    with waiting(kind, [proxy.endpoint for proxy in proxies], follow_leader=False) as wait:
-        call = wait(key)
-        wait_for(lambda: first.bodies("/v1/acquire"), "the wait")
-        first.go_down()
-        client.release("s", key, token)
-        call.result(PATIENCE)
-    assert not frozen.bodies("/v1/acquire")

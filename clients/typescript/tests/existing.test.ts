@@ -62,29 +62,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
         assert.equal(await post(service, { path, account: null }), "403", path);
       }
     });
-
-    test("a retry is replayed after a redirect that changes the trailing slash", async (t) => {
-      for (const [from, to] of [
-        ["/items?a=/", "/items/?a=/"],
-        ["/items/", "/items"],
-      ] as const) {
-        const [keys, count] = [[newAttempt()], counting()];
-        const send = (path: string): Promise<string> => post(service, { keys, path });
-        const meanwhile: string[] = [];
-        const service = await start(client, async ({ path }) => {
-          if (path === from) {
-            return { status: 307, body: "" };
-          }
-          meanwhile.push(await send(from), await send("/other"));
-          return count();
-        });
-        t.after(() => service.close());
-        assert.deepEqual(
-          [await send(from), await send(to), await send(from), await send("/other"), meanwhile],
-          ["307", "run 1", "run 1", "422", ["409", "422"]],
-        );
-      }
-    });
   });
 }
 

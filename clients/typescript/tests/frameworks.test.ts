@@ -11,7 +11,6 @@ import { Hono } from "hono";
 
 import * as forFastify from "../src/fastify.js";
 import * as forHono from "../src/hono.js";
-import { until } from "./conditions.js";
 import { IN_PROGRESS, Node, remembering, respond } from "./scripted.js";
 import { FRAMEWORKS, type Handler, ask } from "./services.js";
 
@@ -77,23 +76,6 @@ test("a second answer of a handler does not change the first", async (context) =
   const { body, status } = await ask(await listen(context, app));
   assert.deepEqual([status, body], [200, "paid"]);
 });
-
-for (const [framework, start] of Object.entries(FRAMEWORKS)) {
-  test(`${framework} records a handler that has outlasted its heartbeats`, async (context) => {
-    const node = remembering();
-    let runs = 0;
-    const handler: Handler = async ({ lease }) => {
-      runs += 1;
-      node.answers["/v1/extend"] = () => "unsent";
-      await until(() => lease?.lost.aborted);
-      return { status: 201, body: "paid" };
-    };
-    const service = await start(node.client(), handler, { leaseMs: 300 });
-    context.after(() => service.close());
-    const [first, retry] = [await ask(service), await ask(service)];
-    assert.deepEqual([runs, first.body, retry.body], [1, "paid", "paid"]);
-  });
-}
 
 test("methods and header fields may be named in any case", async (context) => {
   const handler: Handler = () => ({ status: 201, headers: [["set-cookie", "a=b"]], body: "" });

@@ -160,18 +160,6 @@ test("a semaphore uses the key of its slot, and reports the refusal of a cluster
   }
 });
 
-test("more waiters than the pool of duplicates all queue on the node", async () => {
-  const [node, abort] = [withdrawing("never"), new AbortController()];
-  const client = node.client();
-  const { signal } = abort;
-  const locks = Array.from({ length: 40 }, () => client.lock("s", "k", never, { signal }));
-  const ended = Promise.allSettled(locks);
-  await until(() => node.bodies("/v1/acquire").filter((body) => body["wait_ms"]).length === 40);
-  abort.abort();
-  await ended;
-  await client.close();
-});
-
 test("the waiters of one lock leave connections for other locks, and keep their order", async () => {
   const [node, freed, order] = [new Node(), latch(), [] as number[]];
   const client = node.client({ lockConnections: 4 });
@@ -216,15 +204,6 @@ test("while close waits, only a running block or action can take another lock", 
       .sort(),
     ["inner", "inner", "k"],
   );
-});
-
-test("a lock without a timeout waits through a restore and a full disk, but not a wrong credential", async () => {
-  const refuse = (status: number, code: string) => respond(status, { code, outcome: "refused" });
-  const node = new Node(refuse(503, "restoring"), refuse(507, "storage_full"));
-  assert.equal(await node.client().lock("s", "k", () => 1), 1);
-  node.steps.push(refuse(503, "restoring"), refuse(401, "unauthenticated"));
-  await assert.rejects(node.client().lock("s", "k", never, { timeoutMs: 60_000 }), /restoring/);
-  await assert.rejects(node.client().lock("s", "k", never), { name: "Unauthenticated" });
 });
 
 test("close gives up a withdrawal and logs it, but waits for a result", async () => {

@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { after, describe, test } from "node:test";
 
 import type { ClientOptions } from "../src/index.js";
-import { type TestCluster, startTestCluster } from "../src/testing.js";
+import { startTestCluster } from "../src/testing.js";
 import { until } from "./conditions.js";
 import {
   type Answered,
@@ -48,19 +48,11 @@ interface Case {
 const TABLE = new URL("../../../../crates/idempotency/tests/cases.json", import.meta.url);
 const { cases } = JSON.parse(readFileSync(TABLE, "utf8")) as { cases: Case[] };
 
-const cluster: TestCluster = await startTestCluster();
+const cluster = await startTestCluster();
 after(() => cluster.stop());
 const quiet: ClientOptions = { log: { info: () => undefined, warn: () => undefined } };
 const client = cluster.client(quiet);
-/** A call with it gives up at its first `no_leader`, which asks for a pause of a second. */
-const HASTY: ClientOptions = { ...quiet, timeoutMs: 1000 };
 const log = { warn: () => undefined };
-
-/** How many requests wait for a record. */
-async function waiters(): Promise<number> {
-  const metrics = await (await fetch(`http://${String(cluster.endpoints[0])}/metrics`)).text();
-  return Number(/^tenure_waiters (\d+)$/m.exec(metrics)?.[1]);
-}
 
 /** Each test has a principal of its own, and so its own records. */
 let principals = 0;
@@ -168,42 +160,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
       await Promise.all(services.map((service) => service.close()));
     });
 
-    test("a duplicate of a running request gets 409, another request 422", async () => {
-      const account = newUser();
-      const { handler, open, runs } = gated();
-      const service = await start(client, handler, { log });
-      const first = ask(service, { account });
-      await until(() => runs.length === 1);
-      const duplicate = await ask(service, { account });
-      check(duplicate, { problem: { status: 409, code: "in_progress", retryable: true } });
-      assert.equal(duplicate.headers["retry-after"], "1");
-      const other = await ask(service, { account, body: "501" });
-      check(other, { problem: { status: 422, code: "key_reused" } });
-      open();
-      check(await first, { status: 201, body: "paid 1" });
-      check(await ask(service, { account }), { status: 201, body: "paid 1", replayed: true });
-      await service.close();
-    });
-
-    test("a duplicate that hangs up while it waits never runs", async () => {
-      const account = newUser();
-      const { handler, open, runs } = gated();
-      const service = await start(client, handler, { log, waitMs: 20_000, stores: () => false });
-      const first = ask(service, { account });
-      await until(() => runs.length === 1);
-      const leave = new AbortController();
-      const waiting = ask(service, { account, signal: leave.signal });
-      await until(async () => (await waiters()) === 1);
-      leave.abort();
-      await assert.rejects(waiting);
-      await until(async () => (await waiters()) === 0);
-      open();
-      assert.equal((await first).body, "paid 1");
-      await service.drain();
-      assert.equal(runs.length, 1);
-      await service.close();
-    });
-
     test("a client that hangs up in the middle of its response does not hold up the next", async () => {
       const account = newUser();
       const leave = new AbortController();
@@ -243,24 +199,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
       await service.close();
     });
 
-    test("a streamed response is replayed as a whole, and a large one passes through", async () => {
-      const [small, large] = [newUser(), newUser()];
-      const handler: Handler = ({ body }) => ({
-        status: 200,
-        body: Array.from({ length: Number(body) }, () => "x".repeat(1000)),
-      });
-      const service = await start(client, handler, { log, responseLimit: 100_000 });
-      for (const replayed of [false, true]) {
-        const answered = await ask(service, { account: small, body: "50" });
-        check(answered, { status: 200, body: "x".repeat(50_000), replayed });
-      }
-      const first = await ask(service, { account: large, body: "5000" });
-      assert.equal(first.body.length, 5_000_000);
-      const again = { status: 409, code: "response_not_kept" };
-      check(await ask(service, { account: large, body: "5000" }), { problem: again });
-      await service.close();
-    });
-
     test("a handler whose lease is lost is answered for, and may run again", async () => {
       const account = newUser();
       const { handler, open, runs } = gated();
@@ -277,41 +215,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
       await service.close();
     });
 
-    test("without the store nothing runs", async () => {
-      const account = newUser();
-      const { handler, runs } = gated();
-      const service = await start(cluster.client(HASTY), handler, { log });
-      const { key, scope } = await service.nameOf(account, "k");
-      const refusal = { answer: "no_leader" };
-      const fault = await cluster.fault(refusal, { op: "acquire", scope, key, times: 1000 });
-      const answered = await ask(service, { account });
-      check(answered, { problem: { status: 503, code: "store_unreachable", outcome: "refused" } });
-      assert.equal(answered.headers["retry-after"], "1");
-      assert.ok((await cluster.fired(fault)) > 0);
-      assert.equal(runs.length, 0);
-      await cluster.clearFaults();
-      await service.close();
-    });
-
-    test("a response that cannot be recorded in time is sent with a mark, and recorded later", async () => {
-      const account = newUser();
-      const handler = () => ({ status: 201, body: "paid" });
-      const service = await start(cluster.client(HASTY), handler, { log });
-      const { key, scope } = await service.nameOf(account, "k");
-      await cluster.fault({ answer: "no_leader" }, { op: "complete", scope, key, times: 1000 });
-      const first = await ask(service, { account });
-      check(first, { status: 201, body: "paid" });
-      assert.equal(first.headers["idempotency-recorded"], "false");
-      await cluster.clearFaults();
-      const retry = await until(async () => {
-        const answered = await ask(service, { account });
-        return answered.status === 201 && answered;
-      });
-      check(retry, { status: 201, body: "paid", replayed: true });
-      assert.ok(!("idempotency-recorded" in retry.headers));
-      await service.close();
-    });
-
     test("handlers are bounded and drained", async () => {
       const account = newUser();
       const { handler, open, runs } = gated();
@@ -325,16 +228,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
       await drained;
       check(await ask(service, other), { problem: { status: 503, code: "shutting_down" } });
       check(await first, { status: 201, body: "paid 1" });
-      await service.close();
-    });
-
-    test("a record that is no response is not run again", async () => {
-      const account = newUser();
-      const service = await start(client, () => assert.fail("it ran"), { log });
-      const { key, scope } = await service.nameOf(account, "k");
-      await client.once(scope, key, () => "foreign");
-      const unreadable = { status: 500, code: "record_unreadable", outcome: "refused" };
-      check(await ask(service, { account }), { problem: unreadable });
       await service.close();
     });
   });

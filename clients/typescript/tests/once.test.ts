@@ -36,14 +36,6 @@ function sink<T>(result: T): ((lease: Lease) => T) & { tokens: number[] } {
   return Object.assign(run, { tokens });
 }
 
-test("results that look like nothing are results", async () => {
-  for (const value of [undefined, null, "", 0, [], false]) {
-    const key = newAttempt();
-    assert.deepEqual(await client.once("once", key, () => value), { outcome: "ran", value });
-    assert.deepEqual(await client.once("once", key, fail), { outcome: "replayed", value });
-  }
-});
-
 test("concurrent duplicates of a process make one acquire", async () => {
   const key = newAttempt();
   const extra = await cluster.fault({ delay_ms: 0 }, { op: "acquire", key, times: 1000 });
@@ -58,17 +50,6 @@ test("concurrent duplicates of a process make one acquire", async () => {
   assert.equal(await cluster.fired(extra), 1);
 });
 
-test("clients that race run it once", async () => {
-  const key = newAttempt();
-  const action = sink("ok");
-  const clients = Array.from({ length: 9 }, () => cluster.client());
-  const outcomes = await Promise.all(
-    clients.map((mine) => mine.once("once", key, action, { waitMs: 20_000 })),
-  );
-  assert.equal(outcomes.filter(({ outcome }) => outcome === "ran").length, 1);
-  assert.equal(action.tokens.length, 1);
-});
-
 test("a duplicate that may not wait is told who runs it", async () => {
   const key = newAttempt();
   await client.once("once", key, async ({ token }) => {
@@ -79,21 +60,6 @@ test("a duplicate that may not wait is told who runs it", async () => {
     await assert.rejects(client.lease("once", key), AlreadyInProgress);
   });
   await assert.rejects(client.lease("once", key), AlreadyComplete);
-});
-
-test("after an error, a duplicate that waits has its own try", async () => {
-  const key = newAttempt();
-  const { promise: mayGo, resolve: go }: PromiseWithResolvers<void> = Promise.withResolvers();
-  const first = client.once("once", key, async () => {
-    await mayGo;
-    throw new Error("first");
-  });
-  first.catch(() => undefined);
-  await until(async () => (await client.get("once", key)).state === "in_progress");
-  const second = client.once("once", key, () => "second", { waitMs: 20_000 });
-  go();
-  await assert.rejects(first, /first/);
-  assert.deepEqual(await second, { outcome: "ran", value: "second" });
 });
 
 test("an abort ends the wait of a duplicate, and nothing else", async () => {
@@ -125,18 +91,6 @@ test("the leader dies while duplicates wait", async () => {
   for (const call of calls) {
     assert.deepEqual(await call, { outcome: "replayed", value: "ok" });
   }
-});
-
-test("an acquire that arrives once more, late, holds nothing up", async () => {
-  const key = newAttempt();
-  await client.acquire("once", "clock", { leaseMs: 2 });
-  await cluster.fault({ repeat_after_ms: 60_000 }, { op: "acquire", key });
-  await assert.rejects(
-    client.once("once", key, () => Promise.reject(new Error("no"))),
-    /no/,
-  );
-  await cluster.advance(61_000);
-  assert.equal((await client.get("once", key)).state, "absent");
 });
 
 test("what ran and is not recorded is not released", async () => {

@@ -1,4 +1,4 @@
-/** The caller of `onceMany` chooses whether anything starts after an item that is not done. */
+/** The options of `onceMany` that decide whether anything starts after an item that is not done. */
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
@@ -16,24 +16,19 @@ const unhashable = (key: string) => (key === "first" ? assert.fail() : "a".repea
 const IN_ORDER = { independent: false };
 
 const CASES: [string, string, ManyOptions<string, string>, string][] = [
-  ["a failure", "fails", IN_ORDER, "failed,not_started"],
-  ["a held item", "held", IN_ORDER, "in_progress,not_started"],
   [
     "a fingerprint that throws",
     "first",
     { ...IN_ORDER, fingerprint: unhashable },
     "failed,not_started",
   ],
-  ["an invalid key", "undefined", IN_ORDER, "failed,ran"],
   ["a mismatch", "reused", { ...IN_ORDER, fingerprint: () => "a".repeat(16) }, "failed,ran"],
-  ["an independent item's failure", "fails", { independent: true }, "failed,ran"],
   ["a concurrent item's failure", "fails", { concurrency: 2 }, "failed,ran"],
 ];
 
 for (const [name, first, options, expected] of CASES) {
   test(`${name} gives the outcomes ${expected}`, async () => {
     const scope = newAttempt();
-    await client.acquire(scope, "held");
     await client.once(scope, "reused", () => 1, { fingerprint: "b".repeat(16) });
     const { outcomes } = await client.onceMany(scope, [first, "next"], String, act, options);
     assert.equal(outcomes.map(({ outcome }) => outcome).join(), expected);
@@ -41,12 +36,6 @@ for (const [name, first, options, expected] of CASES) {
     assert.equal(state, expected.endsWith("ran") ? "complete" : "absent");
   });
 }
-
-test("a stopped call reports the items that it has not acquired", async () => {
-  const keys = ["fails", ...Array.from({ length: 1500 }, (_, place) => String(place))];
-  const { outcomes } = await client.onceMany(newAttempt(), keys, String, act, IN_ORDER);
-  assert.equal(outcomes.filter(({ outcome }) => outcome === "not_started").length, 1500);
-});
 
 test("a call is refused without a choice of order, or with an order that it cannot keep", async () => {
   const refused: [object, RegExp][] = [

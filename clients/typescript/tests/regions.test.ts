@@ -3,13 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import {
-  Client,
-  type ClientOptions,
-  type Fetch,
-  InvalidArgument,
-  OutcomeUnknown,
-} from "../src/index.js";
+import { Client, type ClientOptions, type Fetch, InvalidArgument } from "../src/index.js";
 import { Node, REPLAY, type Step, respond } from "./scripted.js";
 import { ignoreStalls } from "./stalls.js";
 
@@ -46,15 +40,6 @@ test("a region that is down is searched once", async () => {
   await client.acquire("s", "k");
   assert.deepEqual(hosts("/livez").sort(), ["ap", "eu", "us"]);
   assert.deepEqual(hosts("/v1/acquire"), ["eu", "eu"]);
-});
-
-test("a node that takes all the time of a call is left", async () => {
-  const { client, down, hosts } = regions("never");
-  await client.acquire("s", "k");
-  down.add("us");
-  await assert.rejects(client.acquire("s", "k", { timeoutMs: 300 }), OutcomeUnknown);
-  await client.acquire("s", "k");
-  assert.deepEqual(hosts("/v1/acquire"), ["us", "us", "eu"]);
 });
 
 test("a batch waits for the region by its shortest lease, also in the queue", async () => {

@@ -9,7 +9,7 @@ import { runInNewContext } from "node:vm";
 import { Client, type Fetch, type Lease } from "../src/index.js";
 import { latch, until } from "./conditions.js";
 import { Dev } from "./dev.js";
-import { Node, endingAt, respond } from "./scripted.js";
+import { Node, respond } from "./scripted.js";
 
 test("a contended lock gets its turn while 150 others wait, within the bound on connections", async () => {
   await using dev = await Dev.start(1);
@@ -79,19 +79,6 @@ test("a waiter that leaves a follower does not choose the frozen node", async ()
   node.steps.push(unavailable());
   await client.lock("s", "k", () => 0);
   assert.match(hostsOf("/v1/acquire").join(), /^a:1,[ac]:1$/);
-});
-
-test("keep also holds for an action that obeys the end of maxHoldMs", async () => {
-  for (const [onError, ending] of [
-    ["keep", "keep"],
-    ["release", "abandon"],
-  ] as const) {
-    const node = new Node();
-    const action = ({ lost }: Lease) => setTimeout(60_000, 0, { signal: lost });
-    const call = node.client().once("s", "k", action, { maxHoldMs: 5, onError });
-    await assert.rejects(call, { name: "AbortError" });
-    assert.equal(endingAt(node), ending);
-  }
 });
 
 test("actions that each start the next call keep no ended lease in memory", async () => {

@@ -16,9 +16,11 @@ TABLES = ROOT / "../../crates/api/tests"
 ALL = ("once", "lease", "once_many", "powertools", "middleware", "run")
 """The wrappers that store a result."""
 KINDS = (*ALL, "lock", "consume")
-VARIABLES = {"large": f'"{"x" * 900_000}"', "too_large": f'"{"x" * 2 * 1024 * 1024}"'}
+VARIABLES: Fields = {"large": f'"{"x" * 900_000}"', "too_large": f'"{"x" * 2 * 1024 * 1024}"'}
 VARIABLES |= {"10 kB": "0123456789" * 1000, "200 kB": "0123456789" * 20_000}
 VARIABLES |= {"longest key": "😀" * 255, "10 kB of JSON": f'"{"x" * 10_000}"'}
+VARIABLES |= {"1 MB": "x" * 1_000_000, "3 MB": "x" * 3_000_000}
+VARIABLES |= {"1501 keys": [f"k{number}" for number in range(1501)]}
 FIELDS = {"name", "wrappers", "needs", "lacks", "cases", "each", "steps"}
 FIELDS |= {"cluster", "client", "serve", "across", "databases", "play", "each_case", "table"}
 

@@ -93,12 +93,6 @@ class LockPlay(Play):
         self.do_open({"call": call})
         self.do_ended({"call": call, "outcome": "ok"})
 
-    def do_waiters(self, count: int) -> None:
-        """Waits until so many requests wait at the node."""
-        if not any(self.cluster.waiters() == count for _ in polls()):
-            raise Failure(f"{self.cluster.waiters()} requests wait, and not {count}")
-        self.no_other_action()
-
     def do_stopped(self, fields: Fields) -> None:
         """A call that was cancelled ends. It may have entered its block just before."""
         call, _ = split_call(fields)

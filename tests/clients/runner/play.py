@@ -389,6 +389,12 @@ class Play:
         self.do_ended({"call": "b", "outcome": "ran"})
         self.do_record({"is": "complete", "token": record["token"]})
 
+    def do_waiters(self, count: int) -> None:
+        """Waits until so many requests wait at the node."""
+        if not any(self.cluster.waiters() == count for _ in polls()):
+            raise Failure(f"{self.cluster.waiters()} requests wait, and not {count}")
+        self.no_other_action()
+
     def do_advance(self, ms: int) -> None:
         self.cluster.advance(ms)
 

@@ -3,6 +3,7 @@ action waits at a gate, and the call has an outcome."""
 
 import itertools
 from abc import ABC, abstractmethod
+from collections import Counter
 from typing import ClassVar
 
 from harness.cluster import Cluster
@@ -109,7 +110,8 @@ class Lock(Client):
 
 class OnceMany(Client):
     """Without ``keys``, a call has one item, and that item's outcome. A sequential call keeps the
-    order, unless the scenario sets ``independent``. There, null means no choice."""
+    order, unless the scenario sets ``independent``. There, null means no choice. Any other call has
+    ``counts``: the number of items with each outcome."""
 
     def step(self, options: Fields) -> Fields:
         step = super().step(options)
@@ -121,7 +123,8 @@ class OnceMany(Client):
 
     def outcome(self, fields: Fields) -> Fields:
         items = fields.get("items", [])
-        return fields | items[0] if len(items) == 1 else fields
+        counts = Counter(item["outcome"] for item in items)
+        return fields | (items[0] if len(items) == 1 else {"counts": counts})
 
 
 class Powertools(Client):

@@ -84,6 +84,36 @@
     - open: {call: b}
     - ended: {call: b, outcome: ran}
 
+- name: after an error, a duplicate that waits in the same client has its own try
+  wrappers: [once]
+  steps:
+    - start
+    - began
+    - start: {call: b, wait_ms: 60000}
+    - stays: {is: held, ms: 100, running: b}
+    - open: {then: throw}
+    - ended: {outcome: failed}
+    - began: {call: b, may_have_run: false}
+    - open: {call: b, value: '"second"'}
+    - ended: {call: b, outcome: ran, value: '"second"'}
+
+- name: an action that stops after max_hold is abandoned, unless on_error keeps its lease
+  wrappers: [once]
+  needs: [stop-as-loss]
+  each_case: true
+  cases:
+    by default: {call: {max_hold_ms: 200}, ending: abandon}
+    release: {call: {max_hold_ms: 200, on_error: release}, ending: abandon}
+    abandon: {call: {max_hold_ms: 200, on_error: abandon}, ending: abandon}
+    keep: {call: {max_hold_ms: 200, on_error: keep}, ending: keep}
+  steps:
+    - start: $call
+    - began
+    - open: {until_lost: true, stop: true, then: throw}
+    # In TypeScript, the action's AbortError has the loss as its cause.
+    - ended: {any: [{outcome: lost}, {outcome: cancelled, message: {contains: LeaseLost}}]}
+    - lease: $ending
+
 - name: an ending is sent again after
   wrappers: [powertools]
   each: {fault: [lose_request, lose_answer]}
@@ -290,4 +320,12 @@
       steps:
         - call: {limit: 2, ended: {outcome: {not: ok}, message: {contains: finalize}}}
         - call: {action: {}, ended: {outcome: ok}}
+    the refusal has the node's own words:
+      wrappers: [lock]
+      needs: [library, refusal-code]
+      steps:
+        - call:
+            limit: 2
+            ended: &unfinalized {outcome: refused, message: {contains: "version_not_finalized: the command needs"}}
+        - call: {do: holders, count: 1, ended: *unfinalized}
   steps: $steps

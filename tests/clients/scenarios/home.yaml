@@ -76,3 +76,16 @@
     - route_stays: {to: abroad, until: {probe at home: 2}}
     - nodes: {home: {leader: old}}
     - route_becomes: home
+
+- name: a node that takes all the time of a call is left
+  <<: *scripted
+  client: {region: eu, timeout_ms: 1000}
+  steps:
+    - endpoints: *regions
+    - route_becomes: home
+    - nodes: {home: {holds: [acquire]}}
+    - start: {attempt: mine}
+    - unknown_after: acquire
+    - start: {call: b, key: next}
+    - began: {call: b}
+    - sent: {acquire: [home, abroad]}

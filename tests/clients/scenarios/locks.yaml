@@ -3,6 +3,7 @@
 
 - name: a lock is freed when its block ends
   wrappers: [lock]
+  each_case: true
   cases:
     normally: {grant: fresh, told: false, action: {}, outcome: ok, ending: release}
     by an error: {grant: fresh, told: false, action: {then: throw}, outcome: failed, ending: release}
@@ -292,3 +293,26 @@
     - hold
     - repeat: {times: 40, steps: [start: {call: c<n>}]}
     - waiters: 40
+
+- name: a wait without a timeout outlasts a refusal that can change
+  wrappers: [lock]
+  needs: [library]
+  each_case: true
+  each: {code: [restoring, storage_full]}
+  steps:
+    - fault: {op: acquire, do: {answer: $code}}
+    - call: {patient: true, action: {}, ended: {outcome: ok}}
+    - fired: 1
+
+- name: a refusal ends a wait
+  wrappers: [lock]
+  needs: [library]
+  each_case: true
+  cases:
+    that cannot change: {code: unauthenticated, says: credential, options: {patient: true}}
+    that has a timeout: {code: restoring, says: restored, options: {timeout_ms: 60000}}
+    that only tries: {code: restoring, says: restored, options: {timeout_ms: 0}}
+  steps:
+    - fault: {op: acquire, do: {answer: $code}, lasts: true}
+    - start: $options
+    - ended: {outcome: {any: [refused, error]}, message: {contains: $says}}

@@ -57,8 +57,17 @@
         items: [&ran {outcome: ran}, *ran, *ran, {outcome: failed}, &waits {outcome: not_started}, *waits, *waits, *waits, *waits, *waits]
     - record: {key: j, is: absent}
 
+- name: a call that has stopped reports the items that it has not acquired
+  wrappers: [once_many]
+  steps:
+    - call:
+        keys: $1501 keys
+        action: {then: throw}
+        ended: {commit: 0, counts: {failed: 1, not_started: 1500}}
+
 - name: two callers with the same keys run each of them once
   wrappers: [once_many]
+  each_case: true
   client: {timeout_ms: 30000}
   cases:
     independent: {reversed: false, in_order: false}
@@ -105,6 +114,7 @@
 
 - name: an invalid key does not stop the later items
   wrappers: [once_many]
+  each_case: true
   each: {key: [" ", undefined]}
   steps:
     - call:

@@ -228,9 +228,15 @@
   steps:
     - start
     - began
+    - call:
+        ended:
+          status: 409
+          headers: {retry-after: "1"}
+          problem: {type: "urn:tenure:problem:in_progress", status: 409, code: in_progress, retryable: true}
     - call: {body: "501", ended: {outcome: mismatch, status: 422}}
     - open
-    - ended: {outcome: ran}
+    - ended: {outcome: ran, status: 201, value: '"k"'}
+    - call: {ended: {outcome: replayed, status: 201, value: '"k"'}}
     - call: {target: "/orders?a=1", ended: {outcome: mismatch}}
     - call: {method: PATCH, ended: {outcome: mismatch}}
 
@@ -359,3 +365,108 @@
     - hold
     - call: {ended: {outcome: in_progress}}
     - call: {key: b, action: {}}
+
+- name: a retry may differ in its trailing slash
+  wrappers: [middleware]
+  each_case: true
+  cases:
+    added: {first: "/items?a=/", then: "/items/?a=/"}
+    removed: {first: /items/, then: /items}
+  steps:
+    - call: {target: $first, action: {status: 307}, ended: {status: 307}}
+    - start: {target: $then}
+    - began
+    - call: {target: $first, ended: {outcome: in_progress, status: 409}}
+    - call: &other-path {target: /other, ended: &reused {outcome: mismatch, status: 422}}
+    - open
+    - ended: {outcome: ran, status: 201, value: '"k"'}
+    - call: {target: $first, ended: {outcome: replayed, status: 201, value: '"k"'}}
+    - call: *other-path
+    - call: {target: $first, body: "501", ended: *reused}
+    - call: {target: "/items//?b", ended: *reused}
+
+- name: a duplicate that hangs up leaves the queue, and never runs
+  wrappers: [middleware]
+  needs: [see-hang-up]
+  each_case: true
+  serve: {wait_ms: 60000}
+  cases:
+    the response is stored: {status: 201, left: complete}
+    the lease is released: {status: 429, left: absent}
+  steps:
+    - start
+    - began
+    - start: {call: b}
+    - waiters: 1
+    - cancel: {call: b}
+    - waiters: 0
+    - open: {status: $status}
+    - ended: {status: $status, value: '"k"'}
+    - close
+    - record: $left
+
+- name: a stream is replayed as a whole
+  wrappers: [middleware]
+  steps:
+    - call: {action: {chunks: [a, b, c]}, ended: {outcome: ran, value: abc}}
+    - call: {ended: {outcome: replayed, status: 201, value: abc}}
+
+- name: a response over the limit is sent whole, and is not kept
+  wrappers: [middleware]
+  each_case: true
+  cases:
+    at once: {chunks: [$3 MB]}
+    as a stream: {chunks: [$1 MB, $1 MB, $1 MB]}
+  steps:
+    - call: {action: {chunks: $chunks}, ended: {status: 201, value: $3 MB}}
+    - call: {ended: {status: 409, problem: {status: 409, code: response_not_kept, response_status: 201}}}
+
+- name: without the store no handler runs
+  wrappers: [middleware]
+  each_case: true
+  client: {timeout_ms: $timeout_ms}
+  cases: &refusals
+    at the timeout: {code: no_leader, timeout_ms: 1000}
+    at once: {code: storage_full, timeout_ms: 600000}
+  steps:
+    - fault: {op: acquire, do: {answer: $code}, lasts: true}
+    - call:
+        ended:
+          status: 503
+          headers: {retry-after: "1"}
+          problem: {type: "urn:tenure:problem:store_unreachable", status: 503, code: store_unreachable, outcome: refused}
+    - fired: 1
+
+- name: a response that is not recorded in time says so, and is recorded later
+  wrappers: [middleware]
+  each_case: true
+  client: {timeout_ms: $timeout_ms}
+  cases: *refusals
+  steps:
+    - fault: {op: complete, do: {answer: $code}, lasts: true}
+    - call: {action: {}, ended: {outcome: not_recorded, status: 201, value: '"k"'}}
+    - heal
+    - record: complete
+    - call: {ended: {outcome: replayed, status: 201, value: '"k"', headers: {idempotency-recorded: null}}}
+
+- name: a handler that has outlasted its heartbeats is recorded
+  wrappers: [middleware]
+  needs: [outlive-lease]
+  serve: {lease_ms: 1500}
+  steps:
+    - start
+    - began
+    - fault: {op: extend, do: lose_request, lasts: true}
+    - stays: {is: held, ms: 1600}
+    - open
+    - ended: {outcome: ran, status: 201, value: '"k"'}
+    - call: {ended: {outcome: replayed, status: 201, value: '"k"'}}
+
+- name: a record that is no response is not run again
+  wrappers: [middleware]
+  steps:
+    - stored: {payload: {type: application/json, text: '"foreign"'}}
+    - call:
+        ended:
+          status: 500
+          problem: {type: "urn:tenure:problem:record_unreadable", status: 500, code: record_unreadable, outcome: refused}

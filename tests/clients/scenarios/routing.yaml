@@ -162,3 +162,23 @@
     - elect: b
     - arrived: {acquire at b: 10}
     - repeat: {times: 10, steps: [operator: {do: release, key: k<n>}, began: {call: c<n>}]}
+
+- name: a waiter that leaves a node passes over a frozen one
+  <<: *scripted
+  wrappers: [lock]
+  needs: [library, probe-after-greeting]
+  client: *dials
+  cases:
+    its node goes down: {before: {}, after: {state: down}}
+    its node has no leader: {before: {faults: [{op: acquire, code: no_leader, lasts: true}]}, after: {}}
+  steps:
+    - endpoints: {a: {}, b: {holds: [probe, acquire]}, c: {}}
+    - begins_at: a
+    - hold
+    - nodes: {a: $before}
+    - start
+    - arrived: {acquire at a: 1}
+    - nodes: {a: $after}
+    - operator: {do: release}
+    - began
+    - at_most: {acquire at b: 0}

@@ -222,3 +222,17 @@
   each: {key: *placeholders}
   steps:
     - call: {key: $key, action: {}, ended: {outcome: ok}}
+
+- name: a result that looks like nothing is a result
+  wrappers: [once]
+  each_case: true
+  cases:
+    unit: {type: unit, text: "null"}
+    a null: {type: json, text: "null"}
+    an empty text: {type: json, text: '""'}
+    zero: {type: json, text: "0"}
+    an empty list: {type: json, text: "[]"}
+    a false value: {type: json, text: "false"}
+  steps:
+    - call: {type: $type, action: {value: $text}, ended: {outcome: ran, value: $text}}
+    - call: {type: $type, ended: {outcome: replayed, value: $text}}

@@ -1,7 +1,6 @@
 package tenure;
 
 import static org.assertj.core.api.Assertions.assertThat;
-import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.io.IOException;
 import java.lang.ref.WeakReference;
@@ -12,10 +11,8 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
 
-/** How long a lease lasts, in the cluster and in memory. */
+/** How long a lease stays in memory. */
 @Timeout(60)
 class LeaseLifetimeTest {
   private static final Name NAME = Name.of("s", "k");
@@ -29,24 +26,7 @@ class LeaseLifetimeTest {
           .endpoints(node.address());
 
   LeaseLifetimeTest() throws IOException {
-    node.answer("/v1/abandon", 200, "{\"outcome\":\"abandoned\"," + FakeNode.AT + "}");
     node.answer("/v1/batch", 413, "too large");
-  }
-
-  @ParameterizedTest
-  @CsvSource({"KEEP, false", "RELEASE, true", "ABANDON, true", ", true"})
-  void afterMaxHoldOnlyKeepPreventsTheAbandon(Ending onError, boolean isAbandoned) {
-    Options options =
-        Options.defaults()
-            .lease(Duration.ofHours(1))
-            .maxHold(Duration.ofMillis(1))
-            .onError(onError);
-    try (Tenure tenure = settings.build()) {
-      assertThatThrownBy(() -> tenure.once(NAME, options, lease -> new CompletableFuture<>().get()))
-          .isInstanceOf(LeaseLostException.class);
-    }
-    assertThat(node.paths())
-        .isEqualTo(isAbandoned ? List.of("/v1/acquire", "/v1/abandon") : List.of("/v1/acquire"));
   }
 
   @Test

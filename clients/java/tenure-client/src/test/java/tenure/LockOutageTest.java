@@ -68,18 +68,6 @@ class LockOutageTest {
   }
 
   @Test
-  void aFinalRefusalOrATimeoutEndsTheWait() {
-    try (Tenure tenure = settings.build()) {
-      refuse("unauthenticated");
-      assertThatThrownBy(lock(tenure)::get).hasCauseInstanceOf(UnauthenticatedException.class);
-      refuse("restoring");
-      LockOptions once = LockOptions.defaults().timeout(Duration.ZERO);
-      assertThatThrownBy(() -> tenure.lock(NAME, once, lock -> {}))
-          .hasMessageContaining("restoring");
-    }
-  }
-
-  @Test
   void closeGivesUpOnAStalledNodeAndSaysSo() throws InterruptedException {
     node.acquiresGoOn = new CompletableFuture<>();
     try (Tenure tenure =

@@ -37,7 +37,7 @@ class NotFinalizedTest {
     String refusal =
         "{\"outcome\":\"refused\",\"code\":\"version_not_finalized\",\"detail\":\"%s\"}"
             .formatted(DETAIL);
-    for (String command : List.of("abandon", "withdraw", "acquire_slot")) {
+    for (String command : List.of("abandon", "withdraw")) {
       node.answer("/v1/" + command, 409, refusal);
     }
     log.setFilter(
@@ -70,14 +70,5 @@ class NotFinalizedTest {
     assertThatThrownBy(() -> tenure.acquire(NAME, Options.defaults().resumable(false)))
         .isInstanceOf(OutcomeUnknownException.class);
     assertThat(warnings.take()).startsWith("an attempt in restored was not withdrawn");
-  }
-
-  @Test
-  void aSemaphoreGetsTheNodesRefusal() {
-    assertThatThrownBy(() -> tenure.lock(NAME, LockOptions.defaults().limit(2), lock -> {}))
-        .isInstanceOfSatisfying(
-            RefusedException.class,
-            refusal -> assertThat(refusal.code()).isEqualTo("version_not_finalized"))
-        .hasMessageContaining(DETAIL);
   }
 }

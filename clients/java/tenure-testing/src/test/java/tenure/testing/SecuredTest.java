@@ -78,16 +78,6 @@ class SecuredTest {
   }
 
   @Test
-  void aCaAndACredentialAreAllThatEitherPortNeeds() {
-    for (String port : List.of("http", "rpc")) {
-      try (Tenure tenure = client(port, "ca", "credential_file")) {
-        assertThat(tenure.once(Name.of("s", port), String.class, lease -> "sent").value())
-            .isEqualTo("sent");
-      }
-    }
-  }
-
-  @Test
   void whatIsMissingIsNamed() {
     try (Tenure anonymous = client("http", "ca");
         Tenure distrustful = client("http", "credential_file");

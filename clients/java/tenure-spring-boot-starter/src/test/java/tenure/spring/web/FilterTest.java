@@ -296,13 +296,6 @@ final class FilterTest extends InShop {
   }
 
   @Test
-  void aLargeResponseIsSentAndNotKept() throws Exception {
-    assertThat(send("/payments/large?status=201").body.length()).isEqualTo(3 << 20);
-    assertThat(send("/payments/large?status=201").body)
-        .contains("response_not_kept", "\"response_status\":201");
-  }
-
-  @Test
   void aLargeFailureEndsItsLease() throws Exception {
     assertThat(send("/payments/large?status=503").status).isEqualTo(503);
     client.await(name, Duration.ofMinutes(1));
