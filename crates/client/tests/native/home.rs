@@ -1,4 +1,5 @@
-//! When a client with a region stays at its home node, leaves it, and returns.
+//! How long a client with a region stays away from its home node. These bounds need a paused clock,
+//! which the shared scenarios in `home.yaml` lack.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,10 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::Value;
-use tenure_api::extension::Detail;
 use tenure_api::frame::{Ask, Decided, Reply, ServerFrame};
 use tenure_api::handshake::Welcome;
-use tenure_api::{Cause, NodeAddress, Refusal};
+use tenure_api::{NodeAddress, Refusal};
 use tenure_client::{Client, Leased, ManualBootTime};
 use tenure_state_machine::{Answer, Command, Name, Release};
 use tenure_transport::Memory;
@@ -31,7 +31,6 @@ struct Failure {
     refusal: Option<Refusal>,
     /// The leader that home names from then on.
     leader: Option<u64>,
-    is_timeout: bool,
     takes: Duration,
 }
 
@@ -144,7 +143,7 @@ async fn serve(state: Arc<Mutex<State>>, id: u64, mut node: PlayedNode) {
             }
             _ => Ok(Reply::Answer(decided(Answer::Released))),
         };
-        let (mut details, mut takes) = (None, Duration::ZERO);
+        let mut takes = Duration::ZERO;
         if reply.is_ok() {
             state.commands.push(id);
             state.line = Some(line.clone());
@@ -159,14 +158,13 @@ async fn serve(state: Arc<Mutex<State>>, id: u64, mut node: PlayedNode) {
                 };
                 (reply, state.leaders[place], takes) =
                     (Err(refusal), failure.leader, failure.takes);
-                details = failure.is_timeout.then(|| vec![Detail::Cause(Cause::Unreachable)]);
             }
         }
         let named = |id| NodeAddress { id, http: String::new(), rpc: String::new() };
         let frame = ServerFrame { id: request.id, leader: state.leaders[place].map(named), reply };
         tokio::spawn(async move {
             sleep(takes).await;
-            line.send_detailed(&frame, details);
+            line.send(&frame);
         });
     }
 }
@@ -174,36 +172,6 @@ async fn serve(state: Arc<Mutex<State>>, id: u64, mut node: PlayedNode) {
 fn cases(name: &str) -> Vec<Value> {
     let table: Value = serde_json::from_str(TABLE).unwrap();
     table[name].as_array().unwrap().clone()
-}
-
-fn failure(fields: &Value) -> Failure {
-    let refusal = match fields["code"].as_str().unwrap() {
-        "outcome_unknown" => Refusal::OutcomeUnknown,
-        "no_leader" => Refusal::NoLeader,
-        code => panic!("{code}"),
-    };
-    let leaders = [("old", OLD), ("new", NEW), ("newer", Some(10))];
-    let leader = leaders.into_iter().find_map(|(name, id)| id.filter(|_| fields["leader"] == name));
-    let is_timeout = fields["timed_out"] == true;
-    Failure { refusal: Some(refusal), leader, is_timeout, takes: Duration::ZERO }
-}
-
-#[tokio::test(start_paused = true)]
-async fn commands_and_heartbeats_are_retried_as_in_the_shared_table() {
-    let node = |name: &Value| if name == "home" { HOME } else { ABROAD };
-    for (case, is_heartbeat) in cases("calls").iter().flat_map(|it| [(it, false), (it, true)]) {
-        let world = World::at_home().await;
-        let failures = case["failures"].as_array().unwrap().iter().map(failure).collect();
-        let sends = if is_heartbeat {
-            world.heartbeat(failures).await
-        } else {
-            world.state.lock().failures = failures;
-            world.release().await
-        };
-        let expected = Vec::from_iter(case["sends"].as_array().unwrap().iter().map(node));
-        assert_eq!(sends, expected, "{case}, heartbeat: {is_heartbeat}");
-        assert_eq!(world.release().await, [node(&case["next"])], "{case}, {is_heartbeat}");
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -214,7 +182,7 @@ async fn home_is_avoided_as_in_the_shared_table() {
         for rest in case["rests_ms"].as_array().unwrap() {
             sleep(time(&case["works_ms"])).await;
             let (refusal, takes) = (Some(Refusal::NoLeader), time(&case["cost_ms"]));
-            let failure = Failure { refusal, leader: OLD, is_timeout: false, takes };
+            let failure = Failure { refusal, leader: OLD, takes };
             world.state.lock().failures.push_back(failure);
             assert_eq!(world.release().await, [HOME, ABROAD]);
             assert_eq!(world.seconds_abroad().await, time(rest).as_secs(), "{case}");

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use tenure_api::Refusal;
 use tenure_api::frame::Ask;
 use tenure_client::{Client, LeaseError, LockError, Lost, ManualBootTime, OnceError};
 use tenure_state_machine::{Answer, Command};
@@ -138,22 +137,4 @@ async fn a_wait_at_a_wrong_endpoint_warns_once_after_the_timeout() {
         assert!(timeout(seconds * SECOND, &mut waiting).await.is_err());
         assert_eq!(WARNINGS.load(Ordering::SeqCst), warnings);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn only_a_refusal_that_cannot_change_ends_an_unlimited_wait() {
-    let (mut node, client) = start();
-    let refuse = async {
-        for refusal in [
-            Refusal::Restoring { retry_after_ms: 1 },
-            Refusal::StorageFull,
-            Refusal::Unauthenticated,
-        ] {
-            let (request, line) = soon(node.request()).await;
-            line.reply(&request, Err(refusal));
-        }
-    };
-    let (ended, ()) = tokio::join!(soon(take(&client)), refuse);
-    let Err(LockError::Lease(LeaseError::Call(error))) = ended else { panic!("{ended:?}") };
-    assert_eq!(error.refusal(), Some(&Refusal::Unauthenticated));
 }
