@@ -12,6 +12,7 @@
 mod answers;
 mod apply;
 mod bad_input;
+mod bench;
 mod chaos;
 mod command_line;
 mod dev;

@@ -46,7 +46,14 @@ pub async fn fill(
 /// As [`fill`].
 pub async fn fill_orders(client: &Client, steady: Steady, first: u64) -> anyhow::Result<Duration> {
     let record = |number| Ok((orders::key(number), orders::payload(steady.result())?));
-    store_all(client, first..steady.filled, steady.bytes, record, None).await
+    // The limit of a batch also counts the type of each result.
+    let bytes = steady.bytes + orders::TYPE.len();
+    let most = limits::BATCH_BYTES - orders::TYPE.len();
+    ensure!(
+        steady.bytes <= most || first >= steady.filled,
+        "--fill needs a --payload of at most {most}"
+    );
+    store_all(client, first..steady.filled, bytes, record, None).await
 }
 
 async fn store_all(

@@ -10,6 +10,8 @@ use tenure_state_machine::{Invalid, Payload};
 
 /// The size of one order.
 pub(crate) const BYTES: usize = 574;
+/// The media type of each result.
+pub(crate) const TYPE: &str = "application/json";
 
 /// The orders in lists. Formatting new ones would cost the load generator more than the request.
 /// They take 9 MB, so a compression's window rarely has one of them twice.
@@ -82,7 +84,7 @@ fn order() -> Vec<u8> {
 }
 
 pub(crate) fn payload(result: Vec<u8>) -> Result<Arc<Payload>, Invalid> {
-    Payload::new(Some("application/json".to_owned()), result, BTreeMap::new()).map(Arc::new)
+    Payload::new(Some(TYPE.to_owned()), result, BTreeMap::new()).map(Arc::new)
 }
 
 #[cfg(test)]
