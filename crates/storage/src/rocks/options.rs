@@ -154,11 +154,7 @@ impl RocksDisk {
             Family::Meta => options.set_level_zero_file_num_compaction_trigger(2),
             // Its tables do not overlap, so they move down without a rewrite. Only there can they be
             // deleted whole.
-            Family::Logs => {
-                options.set_level_zero_file_num_compaction_trigger(1);
-                // The log's writer has already tried to compress all but the smallest entries.
-                options.set_compression_type(DBCompressionType::None);
-            }
+            Family::Logs => options.set_level_zero_file_num_compaction_trigger(1),
             Family::Deadlines => {}
         }
         options.set_block_based_table_factory(&table);
