@@ -7,6 +7,7 @@ mod condition;
 pub(crate) mod gate;
 mod lifecycle;
 mod peers;
+mod port;
 pub(crate) mod process;
 mod procfs;
 pub(crate) mod relay;
@@ -14,8 +15,6 @@ pub(crate) mod service;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, TcpListener};
-use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -35,12 +34,10 @@ use api::keys::Places;
 use cluster::Cluster;
 use condition::Condition;
 use gate::Gate;
+use port::ReservedPort;
 use process::{Shell, Variables};
 use relay::Relay;
 use service::Service;
-
-/// Below Linux's ephemeral ports, so that nothing is given the port while the service is down.
-const PORTS: Range<u16> = 20_000..32_000;
 
 #[derive(Debug)]
 pub(crate) struct Rig<'a> {
@@ -60,6 +57,7 @@ pub(crate) struct Rig<'a> {
     pub(crate) port: u16,
     /// The port of the second instance of `--instances 2`.
     pub(crate) second_port: Option<u16>,
+    _reserved: (ReservedPort, Option<ReservedPort>),
     pub(crate) condition: Condition,
     pub(crate) caller: Caller,
 }
@@ -67,7 +65,8 @@ pub(crate) struct Rig<'a> {
 impl<'a> Rig<'a> {
     pub(crate) async fn start(args: &'a Args) -> anyhow::Result<Self> {
         args.check()?;
-        let (host, port) = (address::relay_host(args.relay_host)?, free_port(None)?);
+        let (host, first) = (address::relay_host(args.relay_host)?, ReservedPort::new()?);
+        let port = first.number;
         let http = args.url.as_ref().map(|url| Template::new(args, url, port)).transpose()?;
         let port = http.as_ref().map_or(port, |http| http.target.port());
 
@@ -103,7 +102,7 @@ impl<'a> Rig<'a> {
         redirected.extend(variables.clone());
         let patience = args.patience.duration();
         let shell = Shell { variables, patience };
-        let second_port = (args.instances == Some(2)).then(|| free_port(Some(port))).transpose()?;
+        let second = (args.instances == Some(2)).then(ReservedPort::new).transpose()?;
         let rig = Self {
             args,
             patience,
@@ -116,7 +115,8 @@ impl<'a> Rig<'a> {
             gate,
             shell,
             port,
-            second_port,
+            second_port: second.as_ref().map(|it| it.number),
+            _reserved: (first, second),
             condition: Condition::default(),
             caller: Caller::new(args.done_status.clone()),
         };
@@ -205,12 +205,4 @@ fn variable(name: &str, taken: &Variables) -> anyhow::Result<String> {
     let is_name = !name.is_empty() && !name.contains([':', '/', '=', '@']);
     ensure!(is_name, "--via and --api take the name of an environment variable, not its value");
     std::env::var(name).ok().with_context(|| format!("the environment variable {name} is not set"))
-}
-
-fn free_port(taken: Option<u16>) -> anyhow::Result<u16> {
-    let mut drawn = std::iter::repeat_with(|| rand::random_range(PORTS)).take(100);
-    let free = drawn.find(|port| {
-        Some(*port) != taken && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()
-    });
-    free.context("cannot find a free port")
 }
