@@ -91,12 +91,6 @@ func (c *Client) withdrawInBackground(records wire.Command, attempt string, o *o
 	background := *o
 	background.timeout = c.config.Timeout
 	withdrawAll := func() {
-		defer func() {
-			// Shutdown may have returned, and then nothing else closes this connection.
-			if c.closed.Err() != nil {
-				c.cluster.CloseIdleConnections()
-			}
-		}()
 		for _, name := range names {
 			err := c.withdraw(c.alive, name, attempt, &background)
 			if err != nil && c.alive.Err() == nil {

@@ -1,38 +1,50 @@
 package wire
 
 import (
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"time"
 )
 
-func TestAProbeAfterCloseLeavesNoConnection(t *testing.T) {
+func TestAfterCloseOnlyHeartbeatsKeepTheirConnection(t *testing.T) {
 	for _, it := range []struct {
-		method   string
+		op       string
 		isClosed bool
-		want     int
-	}{{"GET", false, 1}, {"POST", true, 1}, {"GET", true, 2}} {
-		server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-		opened := make(chan struct{}, 2)
+		want     int32
+	}{
+		{"probe", false, 1}, {OpRelease, false, 1}, {OpExtend, true, 1},
+		{"probe", true, 2}, {OpRelease, true, 2}, {OpComplete, true, 2}, {OpWithdraw, true, 2},
+	} {
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			io.WriteString(w, `{"cluster_id": "test", "outcome": "done"}`)
+		}))
+		var opened atomic.Int32
 		server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
 			if state == http.StateNew {
-				opened <- struct{}{}
+				opened.Add(1)
 			}
 		}
 		server.Start()
 		t.Cleanup(server.Close)
-		c, transport := New(Settings{}), &http.Transport{IdleConnTimeout: time.Minute}
+		node := Address{HostPort: server.Listener.Addr().String()}
+		c := New(Settings{Endpoints: []Address{node}, DialTimeout: time.Minute})
+		// With a single endpoint, further dials would race a slow one.
+		c.Endpoints = append(c.Endpoints, node)
 		c.IsClosed.Store(it.isClosed)
 		for range 2 {
-			request, _ := http.NewRequestWithContext(t.Context(), it.method, server.URL, nil)
-			if r := c.exchange(transport, Address{}, request); r.err != nil {
-				t.Fatal(r.err)
+			if it.op == "probe" {
+				equal(t, c.probe(t.Context(), node, time.Minute).err, nil)
+				continue
 			}
+			_, failure := c.Do(t.Context(), &Call{Op: it.op, Timeout: time.Minute, SendTimeout: silence, NoEarlyResend: true})
+			equal(t, failure, nil)
 		}
-		if len(opened) != it.want {
-			t.Errorf("%+v: two requests took %d connections", it, len(opened))
+		if opened.Load() != it.want {
+			t.Errorf("%+v: two requests took %d connections", it, opened.Load())
 		}
 	}
 }

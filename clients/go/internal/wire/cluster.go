@@ -184,10 +184,6 @@ func (c *Cluster) exchange(transport *http.Transport, node Address, request *htt
 	if err == nil {
 		r, err = c.read(node, response)
 	}
-	// A probe can begin after the shutdown. The heartbeats of running actions keep their connections.
-	if request.Method == http.MethodGet && c.IsClosed.Load() {
-		transport.CloseIdleConnections()
-	}
 	if err != nil {
 		var failed *dialError
 		if r = (result{err: err, unsent: errors.As(err, &failed)}); r.unsent && failed.refusal != nil {
@@ -230,6 +226,7 @@ func (c *Cluster) probePeer(ctx context.Context, transport *http.Transport, to p
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { used = got.Conn.(*conn) }})
 	sentAt := c.monitor.now()
 	r := c.exchange(transport, to.Address, c.newRequest(ctx, to.Address, "/livez", nil))
+	c.closeIdleIfClosed(transport)
 	if r.err == nil && used != nil {
 		c.monitor.responded(&used.link, r.leader, sentAt, false)
 	}

@@ -97,3 +97,11 @@ func (c *Cluster) CloseIdleConnections() {
 	defer c.pinned.mu.Unlock()
 	c.pinned.closeIdle()
 }
+
+// closeIdleIfClosed follows a request. One that begins after the shutdown makes the transport pool its
+// connections again.
+func (c *Cluster) closeIdleIfClosed(transport *http.Transport) {
+	if c.IsClosed.Load() {
+		transport.CloseIdleConnections()
+	}
+}

@@ -326,6 +326,10 @@ func (l *lane) send(ctx context.Context, batch []*ticket) result {
 	}
 	sentAt := clock.Now()
 	r := l.cluster.exchange(l.cluster.transport, node, request)
+	// The heartbeats of running actions keep their connections.
+	if first.op != OpExtend {
+		l.cluster.closeIdleIfClosed(l.cluster.transport)
+	}
 	l.cluster.monitor.end(first.trip, &r)
 	r.sentAt = sentAt
 	return r
