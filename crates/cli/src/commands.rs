@@ -23,10 +23,8 @@ use tenure_admin::{
 use tenure_api::input::trim;
 use tenure_command_io::output::{self, Format};
 use tenure_dev::{bench, chaos, demo, replay};
-use tenure_run::exec::{Become, become_command};
 use tenure_run::linux::CAN_WATCH;
 use tenure_run::recorded;
-use tenure_run::watcher::{WatcherArgs, watch};
 use tenure_server::{config, lost_admin};
 
 use crate::proxy;
@@ -177,12 +175,6 @@ pub(crate) enum Command {
     /// cluster outage. Other requests get 10 seconds to finish. A second signal stops the proxy at
     /// once.
     Proxy(Box<proxy::Args>),
-    /// Start a command, and stop it when its lease ends; started by `tenure run`
-    #[command(hide = true)]
-    Watch(WatcherArgs),
-    /// Replace this process by a command that dies with its parent; started by `tenure watch`
-    #[command(hide = true)]
-    Become(Become),
     /// The entry points of the Helm chart's containers
     #[command(hide = true)]
     Kubernetes(kubernetes::Args),
@@ -351,8 +343,6 @@ impl Cli {
             Command::Run(args) => block_on(Threads::One, args.run()),
             Command::Output(args) => block_on(Threads::One, args.run()),
             Command::Proxy(args) => block_on(Threads::Many, proxy::run(*args, format)),
-            Command::Watch(job) => block_on(Threads::One, watch(job)),
-            Command::Become(job) => Ok(become_command(&job)),
             Command::Kubernetes(args) => block_on(Threads::One, args.run(format)),
             Command::Status(status) => block_on(Threads::One, status.run(format)),
             Command::Cluster(args) => block_on(Threads::One, args.run(format)),
@@ -430,14 +420,14 @@ fn trimmed(flag: Arg) -> Arg {
 
 /// The number of threads of a command.
 #[derive(Debug, Clone, Copy)]
-enum Threads {
+pub(crate) enum Threads {
     /// For commands that mostly wait.
     One,
     /// One thread for each core.
     Many,
 }
 
-fn block_on<T>(
+pub(crate) fn block_on<T>(
     threads: Threads,
     command: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {

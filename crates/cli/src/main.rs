@@ -1,7 +1,8 @@
 //! The binary `tenure`: a node, the command line, and tools that start a whole cluster.
 //!
-//! This crate has the list of `commands` with their exit codes, the flags of the `proxy`, and the
-//! `version`. The other commands are in the crates `server`, `admin`, `run`, `dev` and `crash-test`.
+//! This crate has the list of `commands` with their exit codes, the `helper` processes, the flags of
+//! the `proxy`, and the `version`. The other commands are in the crates `server`, `admin`, `run`,
+//! `dev` and `crash-test`.
 
 use std::process::ExitCode;
 
@@ -15,15 +16,19 @@ use tenure_command_io::reply::Story;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 mod commands;
+mod helper;
 mod proxy;
 mod version;
 
 fn main() -> ExitCode {
-    let cli = match commands::Cli::read() {
-        Ok(cli) => cli,
-        Err(error) => return refuse(&error),
+    let ended = match helper::Helper::read() {
+        Some(helper) => helper.run(),
+        None => match commands::Cli::read() {
+            Ok(cli) => cli.run(),
+            Err(error) => return refuse(&error),
+        },
     };
-    match cli.run() {
+    match ended {
         Ok(code) => code,
         Err(error) => {
             say(format_args!("tenure: {}", Story(&*error)));
