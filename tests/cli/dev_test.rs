@@ -94,7 +94,8 @@ fn a_leader_can_be_crashed_from_the_command_line() {
     assert_eq!(cluster.json(&["test", "leader", "crash"])["outcome"], "crashed");
     let token = held["token"].to_string();
     let done = cluster.json(&["complete", "mail", "order-1", "--token", &token]);
-    assert_eq!(done["outcome"], "completed");
+    // The complete is sent again if the change of leader leaves its outcome unknown.
+    assert!(matches!(done["outcome"].as_str(), Some("completed" | "already_complete")), "{done}");
 }
 
 #[test]
