@@ -18,10 +18,11 @@ def test_deploy_three_regions_and_lose_one() -> None:
         operator.profile = "".join(create.splitlines(keepends=True)[:2])
         first = operator.run(call).splitlines()[0]
 
-        def regions() -> dict[str, str | None]:
+        def regions() -> dict[str | None, str]:
             code, status = operator.attempt("tenure -o json cluster status")
             members = json.loads(status)["members"] if code == 0 else []
-            return {member["region"]: member["role"] for member in members}
+            # A member has no region until the leader has heard from it.
+            return {member.get("region"): member["role"] for member in members}
 
         wanted = {"eu": "leader", "us": "voter", "ap": "voter"}
         eventually("the leader is in the preferred region", lambda: regions() == wanted)
