@@ -39,6 +39,8 @@ def sqs(_folder, port):
 def rabbitmq(folder, port):
     (folder / "rabbitmq.conf").write_text(
         f"listeners.tcp.1 = 127.0.0.1:{port}\ndistribution.listener.interface = 127.0.0.1\n"
+        # On a busy machine, a client can take longer than the default of 10 s.
+        "handshake_timeout = 120000\n"
     )
     erlang = {"ERL_EPMD_ADDRESS": "127.0.0.1", "ERL_EPMD_PORT": str(free_port())}
     yield ["epmd"], erlang
