@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -26,6 +27,12 @@ def output(*command: str | Path, cwd: Path = ROOT, **variables: str) -> str:
 def script(*command: str) -> str:
     """Calls a function of scripts/setup."""
     return output("bash", "-c", 'source scripts/setup; "$@"', "bash", *command)
+
+
+@cache
+def released_binary() -> str:
+    """The last release's `tenure`. The first call on a machine builds it."""
+    return script("eval", "use_last_release; printenv TENURE_RELEASED_BIN").splitlines()[-1]
 
 
 def cached(name: str, fill: Callable[[Path], object], *inputs: Path) -> Path:

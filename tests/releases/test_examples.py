@@ -57,7 +57,12 @@ def actions_needed(changelog: str) -> str:
 
 @pytest.mark.usefixtures("databases")
 @pytest.mark.parametrize(
-    "example", [it for it in EXAMPLES if not (IS_SHORT and it.is_slow)], ids=lambda it: it.name
+    "example",
+    [
+        pytest.param(it, id=it.name, marks=pytest.mark.costly if it.needs_released_binary else ())
+        for it in EXAMPLES
+        if not (IS_SHORT and it.is_slow)
+    ],
 )
 def test_example(example: Example, tmp_path: Path) -> None:
     if step := UPGRADE_STEPS.get(example.name):

@@ -29,6 +29,8 @@ class Example:
     """Takes an empty folder, and raises AssertionError if the example no longer works."""
     is_slow: bool = False
     """A short run leaves it out."""
+    needs_released_binary: bool = False
+    """A plain .ci/run does not build that, and leaves the example out."""
 
 
 def files(*patterns: str) -> list[str]:

@@ -10,7 +10,7 @@ from typing import Any
 
 import yaml
 
-from checkouts import ROOT
+from checkouts import ROOT, released_binary
 from examples.released import (
     PAGES,
     Example,
@@ -51,14 +51,14 @@ def lines(page: str) -> Iterator[str]:
 
 @cache
 def help_of(binary: str, *words: str) -> str:
-    return run(os.environ[binary], *words, "--help", cwd=ROOT)
+    return run(binary, *words, "--help", cwd=ROOT)
 
 
 def subcommand_of(arguments: list[str]) -> list[str]:
     """The leading words that name a subcommand of the release."""
     words: list[str] = []
     for word in arguments:
-        listing = help_of("TENURE_RELEASED_BIN", *words).partition("Usage:")[2]
+        listing = help_of(released_binary(), *words).partition("Usage:")[2]
         if "<COMMAND>" not in listing.partition("\n")[0] or not re.search(
             rf"(?m)^  {re.escape(word)}(?<=\w)  ", listing
         ):
@@ -67,13 +67,19 @@ def subcommand_of(arguments: list[str]) -> list[str]:
     return words
 
 
-def check_flags(arguments: list[str], _: Path) -> None:
+def missing_flags(arguments: list[str]) -> set[str]:
     """Reads only the help, because the command may name other machines."""
-    words = subcommand_of(arguments)
-    offered = re.findall(r"(?m)^ +(-\w\b)?(?:, )?(--[\w-]+)?", help_of("TENURE_BIN", *words))
+    if not (words := subcommand_of(arguments)):
+        return set()
+    listing = help_of(os.environ["TENURE_BIN"], *words)
+    offered = re.findall(r"(?m)^ +(-\w\b)?(?:, )?(--[\w-]+)?", listing)
     flags = {it.partition("=")[0] for it in arguments if re.match(r"--?[a-zA-Z]", it)}
-    missing = flags - {flag for pair in offered for flag in pair}
-    assert not missing, f"`tenure {' '.join(words)}` has no {sorted(missing)}"
+    return flags - {flag for pair in offered for flag in pair}
+
+
+def check_flags(calls: list[str], _: Path) -> None:
+    missing = {call: flags for call in calls if (flags := missing_flags(call.split()))}
+    assert not missing, f"`tenure` no longer has these flags: {missing}"
 
 
 def check_path(path: Path, _: Path) -> None:
@@ -90,10 +96,9 @@ def check_chart_value(key: str, _: Path) -> None:
 
 
 def commands(page: str) -> Iterator[Example]:
+    if calls := [it for line in lines(page) for it in TENURE.findall(QUOTED.sub("TEXT", line))]:
+        yield Example(f"{page}: flags", partial(check_flags, calls), needs_released_binary=True)
     for line in lines(page):
-        for found in TENURE.findall(QUOTED.sub("TEXT", line)):
-            if subcommand_of(arguments := found.split()):
-                yield Example(f"{page}: tenure {found.strip()}", partial(check_flags, arguments))
         for pattern, file in PATHS.items():
             for path in re.findall(pattern, line):
                 yield Example(f"{page}: {path}", partial(check_path, Path(path, file)))
