@@ -35,7 +35,8 @@ def cases():
     for page in PAGES:
         text = page.read_text()
         if DATABASE in text:
-            yield from (pytest.param(page, one, id=f"{page.name}-{one}") for one in DRIVERS)
+            yield pytest.param(page, "postgresql", id=f"{page.name}-postgresql")
+            yield pytest.param(page, "mysql", id=f"{page.name}-mysql", marks=pytest.mark.costly)
         elif BLOCK.search(text):
             yield pytest.param(page, None, id=page.name)
 
@@ -146,6 +147,7 @@ def test_the_tutorial_prints_what_it_shows(dev):
             check_transcript(cluster, code.replace("localhost:8000", address), subprocess.STDOUT)
 
 
+@pytest.mark.costly
 def test_the_tutorials_service_passes_the_manuals_chaos(dev):
     cluster = dev("--nodes=1", PYTHONPATH=str(ROOT / "clients/python/src"))
     cluster.env["PATH"] = f"{Path(sys.executable).parent}:{cluster.env['PATH']}"

@@ -24,6 +24,7 @@ def run(command: list[str], folder: Path) -> None:
     subprocess.run(command, cwd=folder, env=variables, timeout=300, check=True)
 
 
+@pytest.mark.costly
 def test_the_manuals_test_passes_again_and_again_on_one_cluster(tmp_path: Path) -> None:
     [code] = PYTHON_BLOCK.findall(PAGE)
     with Dev(os.environ["TENURE_BIN"], "--regions=eu,us,ap") as cluster:

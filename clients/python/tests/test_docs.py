@@ -8,6 +8,8 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import pytest
+
 import tenure.fingerprints
 
 if TYPE_CHECKING:
@@ -38,6 +40,7 @@ def test_each_example_of_the_readme_runs_alone(tenure_cluster: Cluster, tmp_path
     assert b"2 passed" in printed
 
 
+@pytest.mark.costly
 def test_each_example_of_the_readme_is_typed(tmp_path: Path) -> None:
     cache = f"--cache-dir={README.parent / '.mypy_cache' / 'readme'}"
     mypy = [sys.executable, "-m", "mypy", "--strict", cache, *examples(tmp_path)]
@@ -50,6 +53,7 @@ def test_docstrings_are_true() -> None:
     assert (tested.failed, tested.attempted) == (0, 2)
 
 
+@pytest.mark.costly
 def test_the_package_installs_alone_and_typed(tmp_path: Path) -> None:
     install = [sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check"]
     install += ["--no-index", "--no-deps", "--no-build-isolation", "--target", str(tmp_path)]

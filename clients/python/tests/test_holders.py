@@ -87,6 +87,7 @@ class Holders:
             process.wait(20)
 
 
+@pytest.mark.costly
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="tenure run is for Linux")
 def test_no_two_holders_act_at_once(cluster: Cluster, key: str, tmp_path: Path) -> None:
     seed = random.randrange(1 << 32)

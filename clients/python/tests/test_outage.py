@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import pytest
 import sqlalchemy
 
 from cluster import PATIENCE, Cluster, find_binary, wait_for
@@ -85,6 +86,7 @@ def order(service: Service, key: str, death: str = "never") -> tuple[str, int]:
 
 
 @on_postgresql
+@pytest.mark.costly
 def test_each_key_has_one_row_and_every_success_matches_it(
     engine: Any, tmp_path: Path, key: str
 ) -> None:

@@ -18,12 +18,14 @@ import java.util.concurrent.Executors;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
 /** What a leader change does to the connections of a client that has one address, with TLS. */
 @Timeout(180)
+@Tag("costly")
 class LeaderChangeTest {
   private static final Name NAME = Name.of("s", "k");
   private static final long LONGEST_ROUND_TRIP_MS = 300;

@@ -22,6 +22,7 @@ import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 import net.javacrumbs.shedlock.support.LockException;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import tenure.Acquired;
@@ -34,6 +35,7 @@ import tenure.testing.TestCluster;
 
 /** ShedLock's own KeepAliveLockProvider around Tenure's provider, with the manual's limits. */
 @Timeout(300)
+@Tag("costly")
 final class KeepAliveTest {
   @AutoClose private static final TestCluster CLUSTER = TestCluster.builder().manualTime().start();
   private static final Tenure CLIENT = CLUSTER.client(it -> it.timeout(Duration.ofMinutes(1)));

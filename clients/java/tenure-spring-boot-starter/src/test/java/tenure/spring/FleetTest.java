@@ -29,6 +29,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
@@ -38,6 +39,7 @@ import tools.jackson.databind.json.JsonMapper;
  * Three instances get concurrent duplicates and run a scheduled job, while the leader and one of
  * them are killed.
  */
+@Tag("costly")
 final class FleetTest {
   private static final List<String> WRAPPERS = List.of("filter", "method");
   private static final int SENDERS = 4;

@@ -24,6 +24,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.function.Executable;
@@ -41,6 +42,7 @@ import tenure.spring.web.IdempotencyFilter;
  * frozen. With {@code TENURE_TEST_OUTAGE_KEYS=1000} there are two workers, and one dies in each
  * phase. It needs the servers of tests/databases/run.
  */
+@Tag("costly")
 final class OutageTest {
   private static final int KEYS =
       Integer.parseInt(System.getenv().getOrDefault("TENURE_TEST_OUTAGE_KEYS", "40"));

@@ -14,6 +14,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -65,6 +66,7 @@ import tenure.testing.Operation;
       "offsets.topic.num.partitions=1"
     })
 @DirtiesContext
+@Tag("costly")
 final class BatchTest {
   private static final List<String> ALL = List.of("0", "1", "2", "3", "4", "5");
   private static final int RETRIES = 2;

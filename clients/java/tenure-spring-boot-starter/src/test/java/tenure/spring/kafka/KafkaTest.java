@@ -20,6 +20,7 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -72,6 +73,7 @@ import tenure.testing.Operation;
       "transaction.state.log.min.isr=1"
     })
 @DirtiesContext
+@Tag("costly")
 final class KafkaTest {
   /** Spring's own handlers give up after ten. */
   private static final int DELIVERIES = 15;
