@@ -19,9 +19,10 @@ RETURN = 20.0
 """Seconds in which a client must be at home. One that avoids its node for 30 seconds fails."""
 PATIENT = Setup(interval=0.4, lease_ms=10_000, client={"timeout_ms": 30_000, "record_ms": 30_000})
 """These leases and timeouts leave room for a busy machine."""
-LEASES_MS = {"blip": 5000, "cut-link": 20_000}
+LEASES_MS = {"blip": 5000, "cut-link": 20_000, "lost-region": 20_000}
 """Only the heartbeat of a short lease is overdue within a blip. After a cut link, a heartbeat can
-wait for both its own node and the leader."""
+wait for both its own node and the leader. A holder survives an outage of half its lease, and two
+election timeouts take up to 6 seconds."""
 LAYOUTS = {
     "three": PATIENT,
     "five": replace(PATIENT, voters=FIVE),
