@@ -1,7 +1,7 @@
 //! `tenure doctor`: checks a node and its machine, and says what to do.
 //!
 //! It takes the settings of `tenure server`, and looks at the node that these would start: before its
-//! first start, while it runs, or after it has stopped. Each check ends in one or more [`Finding`]s.
+//! first start, while it runs, or after it has stopped. Each check ends in one or more `Finding`s.
 //! One check never keeps the others from running, so a single call shows all that is wrong.
 //!
 //! It changes nothing: its file for measuring the disk has no name and ends with it, and it opens a

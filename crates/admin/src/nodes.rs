@@ -51,7 +51,7 @@ impl Nodes {
         self.deadline.duration()
     }
 
-    /// Sends one request, as [`Nodes::ask`] does.
+    /// Sends one request, as `Nodes::ask` does.
     pub async fn request(
         &self,
         method: Method,

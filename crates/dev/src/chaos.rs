@@ -1,6 +1,6 @@
 //! `tenure chaos`: a whole service under faults, and a verdict on its effects.
 //!
-//! The nodes are processes of their own ([`LocalCluster`]). Before them stand ports ([`Front`]) in
+//! The nodes are processes of their own (`LocalCluster`). Before them stand ports ([`Front`]) in
 //! which answers get lost, requests come twice, and links between nodes are cut. The service runs
 //! as `tenure run` runs a command ([`Child`]), so nothing of it is left when this process ends.
 //!

@@ -76,8 +76,7 @@ struct Kept {
 }
 
 impl Child {
-    /// Starts the command. It is killed after `allowed`, unless it is [allowed](Self::allow) more
-    /// time.
+    /// Starts the command. It is killed after `allowed`, unless `allow` gives it more time.
     pub fn start(
         program: &Program,
         allowed: Duration,

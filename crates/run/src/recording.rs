@@ -1,6 +1,6 @@
 //! The recording of a run: its exit code, and its output as chunks of two streams, in their order.
 //!
-//! It is stored as a payload of type [`KIND`]. The body is a list of chunks. Each has a byte for
+//! It is stored as a payload of type `KIND`. The body is a list of chunks. Each has a byte for
 //! the stream (1 or 2, like its file descriptor), a length (u32, big-endian) and its bytes. The
 //! attribute `exit-code` is always there. If the output was over its limit, its beginning and its
 //! end are kept. Then `omitted-bytes` counts what is missing between them, and `omitted-after` is

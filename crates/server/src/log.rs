@@ -60,7 +60,7 @@ impl Log {
         Arc::clone(&self.dropped)
     }
 
-    /// Waits until all lines are written, at most [`FLUSH_WITHIN`].
+    /// Waits until all lines are written, at most `FLUSH_WITHIN`.
     pub fn flush(&self) {
         let waits = |queue: &mut Queue| queue.is_writing || !queue.bytes.is_empty();
         self.changed.wait_while_for(&mut self.queue.lock(), waits, FLUSH_WITHIN);

@@ -9,7 +9,7 @@ fn of(config: &Config) -> Successors {
     Successors::of(&Disk::real(), &config.data_dir)
 }
 
-/// Fails with [`Misconfigured`] if the node has met a later incarnation that `ignore_successor` does
+/// Fails with `Misconfigured` if the node has met a later incarnation that `ignore_successor` does
 /// not name.
 pub fn check(config: &Config) -> anyhow::Result<()> {
     // The start reports a directory that cannot be read.
